@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resume_requires_same_conditions() {
+    fn benchmark_run_resumes_only_under_same_conditions() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut first = Journal::new("one build".into(), "First.\n".into());
         first.parts.push(FinishedPart { name: "Idle".into(), tables: "table".into(), readings: 1.into() });

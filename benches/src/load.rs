@@ -332,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn median_is_computed_per_field() {
+    fn median_of_load_readings_is_computed_per_field() {
         let reading =
             |per_second, p50_ms| LoadReading { per_second, p50_ms, per_sync: Some(1.0), ..LoadReading::default() };
         let medians = median_reading(&[reading(1.0, 9.0), reading(5.0, 3.0), reading(3.0, 4.0)]);
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn values_have_fixed_size_and_differ() {
+    fn generated_benchmark_values_have_fixed_size_and_differ_by_seed() {
         assert_eq!(generate_value(7).len(), VALUE_BYTES);
         assert_ne!(generate_value(7), generate_value(8));
     }

@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_are_summed_by_name_and_label() {
+    fn prometheus_samples_are_summed_by_name_and_label() {
         let text = "# HELP a x\na{what=\"syncs\"} 3\na{what=\"bytes\"} 5\na_total 7\nab 1\nb 2.5e1\n";
         assert_eq!(sum_samples(text, "a", "what=\"syncs\""), 3.0);
         assert_eq!(sum_samples(text, "a", ""), 8.0);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn own_process_reports_memory_and_cpu() {
+    fn memory_and_cpu_time_of_current_process_are_readable() {
         assert!(resident_bytes(std::process::id()).unwrap() > 100_000);
         assert!(cpu_seconds("self").unwrap() >= 0.0);
     }

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn proxy_delays_both_directions_in_order() {
+    async fn udp_proxy_delays_both_directions_and_preserves_order() {
         let echo = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let proxy = DelayProxy::start(echo.local_addr().unwrap(), Duration::from_millis(20), Vec::new()).await.unwrap();
         let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();

@@ -27,7 +27,7 @@ const RECORDS_PER_TRANSACTION: usize = 50;
 const PHRASES: u64 = 64;
 const TEXT_BYTES: usize = 64 << 20;
 /// The steady load after the filling: the interval between two writes, and their number.
-const STEADY: (Duration, usize) = (Duration::from_millis(2), 10_000);
+const STEADY_LOAD: (Duration, usize) = (Duration::from_millis(2), 10_000);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The time that each response of the bucket takes.
 const BUCKET_LATENCY: Duration = Duration::from_millis(20);
@@ -185,8 +185,8 @@ async fn fill(holdfast: &Holdfast, records: usize, increments: usize) -> Result<
 
 async fn write_steadily(holdfast: &Holdfast, prefix: &str) -> Result<()> {
     let mut client = holdfast.connect(0, 0, Protocol::Http1).await?;
-    let mut ticks = tokio::time::interval(STEADY.0);
-    for number in 0..STEADY.1 {
+    let mut ticks = tokio::time::interval(STEADY_LOAD.0);
+    for number in 0..STEADY_LOAD.1 {
         ticks.tick().await;
         client.write(&format!("{prefix}-{number}"), &generate_value(number)).await?;
     }

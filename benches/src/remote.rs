@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn median_is_interpolated_within_bucket() {
+    fn histogram_median_is_interpolated_within_bucket() {
         let text = |a, b, c| {
             format!(
                 "{METRIC}_bucket{{from=\"eu\",le=\"0.05\"}} {a}\n{METRIC}_bucket{{from=\"eu\",le=\"0.1\"}} {b}\n{METRIC}_bucket{{from=\"eu\",le=\"+Inf\"}} {c}\n"

@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_text_between_markers_is_replaced() {
+    fn readme_update_replaces_only_text_between_result_markers() {
         let text = format!("one\n{START_MARKER}\nold\n{END_MARKER}\ntwo\n");
         assert_eq!(replace_results(&text, "new\n").unwrap(), format!("one\n{START_MARKER}\nnew\n{END_MARKER}\ntwo\n"));
         assert_eq!(replace_results("no marks", "new"), None);

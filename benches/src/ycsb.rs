@@ -274,7 +274,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn zipf_is_skewed_and_keys_are_distinct() {
+    fn ycsb_zipf_distribution_is_skewed_and_has_distinct_keys() {
         let popularity = ZipfDistribution::new(10_000);
         let mut random = Random::new(1);
         let popular = (0..20_000).filter(|_| popularity.sample_rank(&mut random) < 100).count();

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn totp_steps_advance_within_window() {
+    fn next_totp_step_is_unused_and_within_accepted_window() {
         assert_eq!(next_step(100, 0), Some(99));
         assert_eq!(next_step(100, 99), Some(100));
         assert_eq!(next_step(100, 100), Some(101));
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn authenticator_parses_enrolment_uri() {
+    fn totp_authenticator_parses_enrolment_uri() {
         let uri = "otpauth://totp/Holdfast%20demo:carol?secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ&issuer=Holdfast";
         let authenticator = Authenticator::from_uri(uri).unwrap();
         // RFC 6238, appendix B.

@@ -49,8 +49,8 @@ pub enum BankMode {
 /// The accounts, their clients, and the results that the clients recorded.
 pub struct Bank {
     state: Arc<BankState>,
-    tellers: JoinSet<Vec<(Transfer, bool)>>,
-    readers: JoinSet<Vec<(Instant, BalancePage)>>,
+    transfer_tasks: JoinSet<Vec<(Transfer, bool)>>,
+    reader_tasks: JoinSet<Vec<(Instant, BalancePage)>>,
     transfers: Vec<Transfer>,
     /// The number of transfers that no node accepted or refused.
     unanswered: usize,
@@ -130,8 +130,8 @@ impl Bank {
         state.create_accounts(api.admin_endpoint()).await?;
         Ok(Self {
             state: Arc::new(state),
-            tellers: JoinSet::new(),
-            readers: JoinSet::new(),
+            transfer_tasks: JoinSet::new(),
+            reader_tasks: JoinSet::new(),
             transfers: Vec::new(),
             unanswered: 0,
             pages: Vec::new(),
@@ -141,25 +141,25 @@ impl Bank {
     /// Starts one transferring client in each region.
     pub fn start_transfers(&mut self) {
         for region in 0..self.state.regions.len() {
-            self.tellers.spawn(Arc::clone(&self.state).run_transfers(region));
+            self.transfer_tasks.spawn(Arc::clone(&self.state).run_transfers(region));
         }
     }
 
     /// Starts one client in each region that reads all accounts as a page.
     pub fn start_readers(&mut self) {
         for region in 0..self.state.regions.len() {
-            self.readers.spawn(Arc::clone(&self.state).run_reader(region));
+            self.reader_tasks.spawn(Arc::clone(&self.state).run_reader(region));
         }
     }
 
     /// Stops all clients, which can be started again. Returns the times at which they got their pages.
     pub async fn stop(&mut self) -> Vec<Instant> {
         self.state.is_stopping.store(true, Ordering::Relaxed);
-        for (transfer, is_answered) in std::mem::take(&mut self.tellers).join_all().await.into_iter().flatten() {
+        for (transfer, is_answered) in std::mem::take(&mut self.transfer_tasks).join_all().await.into_iter().flatten() {
             self.transfers.push(transfer);
             self.unanswered += usize::from(!is_answered);
         }
-        let timed_pages = std::mem::take(&mut self.readers).join_all().await;
+        let timed_pages = std::mem::take(&mut self.reader_tasks).join_all().await;
         let (times, pages): (Vec<_>, Vec<_>) = timed_pages.into_iter().flatten().unzip();
         self.pages.extend(pages);
         self.state.is_stopping.store(false, Ordering::Relaxed);

@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn binary_flag_parses_before_or_after_scenario() {
+    fn chaos_cli_accepts_binary_option_before_or_after_scenario() {
         let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let before = Cli::try_parse_from(words("chaos --binary /b leader-kill --short")).unwrap();
         assert_eq!(before.binary.as_deref(), Some(Path::new("/b")));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn clap_definitions_are_valid() {
+    fn chaos_cli_argument_definitions_are_valid() {
         use clap::CommandFactory as _;
         Cli::command().debug_assert();
         DrillOptions::command().debug_assert();

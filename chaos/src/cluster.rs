@@ -288,7 +288,7 @@ mod tests {
     "#;
 
     #[test]
-    fn production_cluster_is_refused() {
+    fn chaos_drill_refuses_to_open_production_cluster() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("cluster.toml"), DESCRIPTION).unwrap();
         let error = LocalCluster::open(Path::new("holdfast"), folder.path(), false).err().unwrap();

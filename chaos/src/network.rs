@@ -93,7 +93,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn cut_has_one_rule_per_direction() {
+    fn link_cut_generates_one_nftables_rule_per_direction() {
         let one_way = drop_rules("t", &[1, 2], &[3], false);
         assert!(one_way.contains("udp sport { 1, 2 } udp dport { 3 } counter drop"));
         assert_eq!(one_way.matches("counter drop").count(), 1);
@@ -102,7 +102,7 @@ mod tests {
 
     /// Packets in one direction are lost and those in the other arrive. Afterwards both arrive.
     #[test]
-    fn one_way_cut_drops_packets_until_removed() {
+    fn one_way_link_cut_drops_packets_until_removed() {
         check_nftables().expect("root and nftables are needed");
         let socket = || UdpSocket::bind("127.0.0.1:0").unwrap();
         let left = socket();

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn drop_kills_process() {
+    fn dropping_node_handle_kills_its_process() {
         let (_folder, mut process) = sleeping_process();
         process.start(StartMode::Restart).unwrap();
         let pid = process.child.as_ref().unwrap().id();
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn wipe_requires_stopped_process() {
+    fn node_data_can_be_wiped_only_after_process_stops() {
         let (folder, mut process) = sleeping_process();
         process.start(StartMode::Restart).unwrap();
         assert!(process.wipe().is_err());
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn unexpected_exit_returns_error() {
+    fn check_running_reports_unexpected_process_exit() {
         let (_folder, mut process) = sleeping_process();
         process.start(StartMode::Restart).unwrap();
         process.kill().unwrap();

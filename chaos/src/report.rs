@@ -295,14 +295,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_match_calendar() {
+    fn format_date_converts_unix_seconds_to_utc_date() {
         assert_eq!(format_date(0), "1970-01-01");
         assert_eq!(format_date(951_782_400), "2000-02-29");
         assert_eq!(format_date(1_795_478_399), "2026-11-23");
     }
 
     #[test]
-    fn distribution_reports_percentiles() {
+    fn drill_report_computes_median_p95_and_maximum() {
         assert_eq!(distribution(vec![3, 1, 2]), Distribution { n: 3, p50_ms: 2, p95_ms: 3, max_ms: 3 });
         assert_eq!(distribution(vec![]), Distribution::default());
     }

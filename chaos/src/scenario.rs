@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn built_in_scenarios_parse_and_fit_ci() {
+    fn built_in_drill_scenarios_parse_and_fit_ci_time_limit() {
         let scenarios = built_in().unwrap();
         for scenario in &scenarios {
             let Phases { baseline_s, fault_s, settle_s, .. } = scenario.short;
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_or_unknown_scenario_is_rejected() {
+    fn invalid_or_unknown_drill_scenario_is_rejected() {
         let text = BUILT_IN[0];
         assert!(Scenario::parse(&text.replace("fault_s", "fault_h")).is_err());
         assert!(find("no-such").unwrap_err().to_string().contains("leader-kill"));

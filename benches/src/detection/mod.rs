@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn generated_events_parse_and_raise_alerts() {
+    fn detection_benchmark_events_parse_and_raise_alerts() {
         let rules = PathBuf::from("../cluster/rules");
         let config = DetectionConfig { rules, events: 2_000, quick: true, ..DetectionConfig::default() };
         let results = run(&config).unwrap();

@@ -63,7 +63,7 @@ pub(super) fn run(
 fn count_effect(effect: &Effect, counts: &mut BTreeMap<String, usize>) {
     let name = match effect {
         Effect::Alert(alert) => format!("alert {:?}", alert.id),
-        right => format!("{right:?}"),
+        other => format!("{other:?}"),
     };
     *counts.entry(name).or_default() += 1;
 }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_and_duplicate_effects_are_counted() {
+    fn rule_reload_benchmark_counts_missing_and_duplicate_effects() {
         let to_counts = |names: &[&str]| {
             let mut counts = BTreeMap::new();
             names.iter().for_each(|name| *counts.entry((*name).to_owned()).or_default() += 1);

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proof_matches_rfc_7677_example() {
+    fn scram_client_proof_matches_rfc_7677_example() {
         let nonce = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let server_first = format!("{nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096");
         let (client_final, server_final) =

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_contain_every_measurement() {
+    fn detection_report_tables_contain_every_measurement() {
         let disagreements = vec![Disagreement { line: 7, rule: "some-rule".into(), ours: false }; LISTED_MAX + 2];
         let detection = DetectionResults {
             rates: vec![rate("Holdfast", &[3.0, 1.0, 2.0], None), rate("rsigma", &[1.0], Some(2.0))],

@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stall_overlapping_period_counts_in_full() {
+    fn write_stall_that_overlaps_measured_period_counts_in_full() {
         let start = Instant::now();
         let instant = |seconds: u64| start + Duration::from_secs(seconds);
         let writes =

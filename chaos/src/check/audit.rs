@@ -92,18 +92,18 @@ mod tests {
     }
 
     #[test]
-    fn complete_log_passes() {
+    fn audit_checker_accepts_complete_log() {
         let entries = [entry(0, "r1", "record.put", "success"), entry(1, "r2", "record.patch", "success")];
         assert!(check(&[expected("r1"), expected("r2")], &entries).holds());
     }
 
     #[test]
-    fn missing_entry_is_rejected() {
+    fn audit_checker_detects_missing_entry() {
         assert!(!check(&[expected("r1"), expected("r2")], &[entry(0, "r1", "record.put", "success")]).holds());
     }
 
     #[test]
-    fn mismatched_entry_is_rejected() {
+    fn audit_checker_detects_wrong_action_outcome_or_resource() {
         assert!(!check(&[expected("r1")], &[entry(0, "r1", "record.view", "success")]).holds());
         assert!(!check(&[expected("r1")], &[entry(0, "r1", "record.put", "denied")]).holds());
         let other =
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicate_entry_is_rejected() {
+    fn audit_checker_detects_duplicate_entry() {
         let entries = [entry(0, "r1", "record.put", "success"), entry(1, "r1", "record.put", "success")];
         assert!(!check(&[expected("r1")], &entries).holds());
         let forked = [entry(0, "r1", "record.put", "success"), entry(0, "r2", "record.put", "success")];

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn page_with_wrong_sum_is_rejected() {
+    fn bank_checker_detects_balances_with_wrong_total() {
         let holds =
             |page_balances| check_pages(&balances(10, 10), &[page(balances(10, 10)), page(page_balances)]).holds();
         assert!(holds(balances(7, 13)));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn books_must_match_transfer_outcomes() {
+    fn bank_checker_compares_final_balances_with_transfer_outcomes() {
         let transfers = [
             transfer("ok", 1, OperationOutcome::Ok),
             transfer("open", 2, OperationOutcome::Unknown),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn overdraft_and_duplicate_serial_are_rejected() {
+    fn bank_checker_detects_overdraft_and_duplicate_serial_number() {
         let transfers = [transfer("one", 1, OperationOutcome::Ok), transfer("two", 1, OperationOutcome::Unknown)];
         let holds = |page_balances, final_balances, receipts| {
             check_constraints(&transfers, &[page(page_balances)], &books(final_balances, receipts)).holds()

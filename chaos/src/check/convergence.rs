@@ -59,17 +59,17 @@ mod tests {
     }
 
     #[test]
-    fn equal_replicas_pass() {
+    fn convergence_checker_accepts_equal_replicas() {
         assert!(holds(&[("eu-1", replica(3, "aa")), ("us-1", replica(3, "aa"))]));
     }
 
     #[test]
-    fn equal_vectors_with_different_hashes_are_rejected() {
+    fn convergence_checker_detects_different_hashes_at_equal_versions() {
         assert!(!holds(&[("eu-1", replica(3, "aa")), ("us-1", replica(3, "ab"))]));
     }
 
     #[test]
-    fn lagging_replica_is_rejected() {
+    fn convergence_checker_detects_lagging_replica() {
         assert!(!holds(&[("eu-1", replica(3, "aa")), ("us-1", replica(2, "aa"))]));
         assert!(!holds(&[("eu-1", replica(3, "aa")), ("us-1", ReplicaDigests::new())]), "a partition is missing");
     }

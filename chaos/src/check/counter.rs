@@ -52,18 +52,18 @@ mod tests {
     }
 
     #[test]
-    fn increment_with_unknown_outcome_may_count() {
+    fn counter_checker_allows_unacknowledged_increment_to_apply_or_not() {
         assert!(holds(2) && holds(3));
     }
 
     #[test]
-    fn lost_or_doubled_increment_is_rejected() {
+    fn counter_checker_detects_lost_or_doubled_increment() {
         assert!(!holds(1), "an acknowledged addition is lost");
         assert!(!holds(4), "an addition counted twice, or one that failed counted");
     }
 
     #[test]
-    fn missing_counter_is_rejected() {
+    fn counter_checker_detects_missing_counter() {
         let values_by_region = BTreeMap::from([("eu".to_owned(), BTreeMap::new())]);
         assert!(!check(&[add(OperationOutcome::Ok)], &values_by_region).holds());
     }

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn history_without_loss_passes() {
+    fn loss_checker_accepts_history_without_lost_writes() {
         let history = [
             create("a", 1, OperationOutcome::Ok),
             create("b", 2, OperationOutcome::Unknown),
@@ -108,7 +108,7 @@ mod tests {
 
     // Invariant (durability): No acknowledged write is lost.
     #[test]
-    fn lost_write_is_rejected() {
+    fn loss_checker_detects_lost_acknowledged_write() {
         let history = [create("a", 1, OperationOutcome::Ok), create("b", 2, OperationOutcome::Ok)];
         assert!(!check(&history, &stored_keys(&["a"])).holds());
         assert_eq!(missing_writes(&history, &stored_keys(&["a"])["eu"]).len(), 1);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn unwritten_record_is_rejected() {
+    fn loss_checker_detects_record_that_no_client_wrote() {
         assert!(!check(&[create("a", 1, OperationOutcome::Ok)], &stored_keys(&["a", "ghost"])).holds());
         assert!(
             !check(&[create("a", 1, OperationOutcome::Failed)], &stored_keys(&["a"])).holds(),
@@ -135,14 +135,14 @@ mod tests {
     }
 
     #[test]
-    fn same_final_value_in_all_regions_passes() {
+    fn hot_key_checker_accepts_same_value_in_all_regions() {
         let history = [hot_write(1, OperationOutcome::Ok), hot_write(2, OperationOutcome::Unknown)];
         assert!(check_hot_keys(&history, &final_values(&[("eu", Some(1)), ("us", Some(1))])).holds());
         assert!(check_hot_keys(&history, &final_values(&[("eu", Some(2)), ("us", Some(2))])).holds());
     }
 
     #[test]
-    fn value_overwritten_in_same_region_is_rejected() {
+    fn hot_key_checker_detects_survival_of_overwritten_value() {
         let holds = |first: OperationOutcome, later: Operation| {
             check_hot_keys(&[hot_write(1, first), later], &final_values(&[("eu", Some(1)), ("us", Some(1))])).holds()
         };
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn divergent_or_unwritten_values_are_rejected() {
+    fn hot_key_checker_detects_divergent_or_unwritten_values() {
         let history = [
             hot_write(1, OperationOutcome::Ok),
             hot_write(2, OperationOutcome::Ok),

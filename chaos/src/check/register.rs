@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn linearizable_history_passes() {
+    fn linearizability_checker_accepts_valid_history() {
         assert!(holds(&[
             read(None, 1, 2),
             write(1, 3, 6),
@@ -128,19 +128,19 @@ mod tests {
 
     // Invariant (order): Reads and writes of a record are linearizable in a region.
     #[test]
-    fn stale_read_is_rejected() {
+    fn linearizability_checker_detects_stale_read() {
         assert!(!holds(&[write(1, 1, 2), write(2, 3, 4), read(Some(1), 5, 6)]));
         assert!(!holds(&[write(1, 1, 2), read(None, 3, 4)]));
     }
 
     #[test]
-    fn reappearing_value_is_rejected() {
+    fn linearizability_checker_detects_reappearing_value() {
         let history = [write(1, 1, 20), write(2, 1, 20), read(Some(1), 2, 3), read(Some(2), 4, 5), read(Some(1), 6, 7)];
         assert!(!holds(&history));
     }
 
     #[test]
-    fn conflicting_read_orders_are_rejected() {
+    fn linearizability_checker_detects_conflicting_read_orders() {
         let history = [
             write(1, 1, 30),
             write(2, 1, 30),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn read_of_unwritten_value_is_rejected() {
+    fn linearizability_checker_detects_read_of_unwritten_value() {
         assert!(!holds(&[write(1, 1, 2), read(Some(7), 3, 4)]));
         let failed =
             operation(OperationKind::RegisterWrite { key: "r".into(), value: 7 }, 1, 2, OperationOutcome::Failed);
@@ -161,12 +161,12 @@ mod tests {
     }
 
     #[test]
-    fn read_before_write_is_rejected() {
+    fn linearizability_checker_detects_value_read_before_being_written() {
         assert!(!holds(&[read(Some(1), 1, 2), write(1, 3, 4)]));
     }
 
     #[test]
-    fn unacknowledged_write_applies_late_or_never() {
+    fn linearizability_checker_lets_unacknowledged_write_apply_late_or_never() {
         assert!(holds(&[write(1, 1, 2), unacknowledged_write(2, 3), read(Some(1), 20, 21)]));
         assert!(holds(&[write(1, 1, 2), unacknowledged_write(2, 3), read(Some(1), 20, 21), read(Some(2), 22, 23)]));
         assert!(!holds(&[write(1, 1, 2), unacknowledged_write(2, 3), read(Some(2), 20, 21), read(Some(1), 22, 23)]));
@@ -201,7 +201,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn checker_agrees_with_brute_force(
+        fn linearizability_checker_agrees_with_brute_force_search(
             shapes in proptest::collection::vec((0u8..5, 1u64..12, 0u64..8, 0u64..4), 1..6),
         ) {
             let history: Vec<Operation> = shapes

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn session_reading_own_writes_passes() {
+    fn session_checker_accepts_client_that_reads_its_writes() {
         assert!(holds(&[
             read(None, 1),
             write(1, 2, OperationOutcome::Ok),
@@ -80,14 +80,14 @@ mod tests {
     }
 
     #[test]
-    fn session_missing_own_write_is_rejected() {
+    fn session_checker_detects_read_your_writes_violation() {
         assert!(!holds(&[write(1, 1, OperationOutcome::Ok), read(None, 3)]));
         assert!(!holds(&[write(1, 1, OperationOutcome::Ok), write(2, 3, OperationOutcome::Ok), read(Some(1), 5)]));
     }
 
     // Invariant (order): Sessions never go back.
     #[test]
-    fn non_monotonic_read_is_rejected() {
+    fn session_checker_detects_non_monotonic_read() {
         let history = [
             write(1, 1, OperationOutcome::Ok),
             write(2, 3, OperationOutcome::Unknown),
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn read_of_unwritten_session_value_is_rejected() {
+    fn session_checker_detects_read_of_unwritten_value() {
         assert!(!holds(&[write(1, 1, OperationOutcome::Ok), read(Some(2), 3)]));
         assert!(!holds(&[write(1, 1, OperationOutcome::Failed), read(Some(1), 3)]));
     }

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_final_summary_line_is_recognised() {
+    fn demo_recognises_only_final_summary_line_of_controls_status() {
         assert!(is_summary_line("134 measures: 134 satisfied, 0 failed (SAMPLE)"));
         assert!(!is_summary_line("fresh: 134 measures: 0 satisfied"));
     }

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_aligned() {
+    fn demo_summary_table_pads_columns_to_equal_width() {
         let rows = [vec!["a".to_owned(), "bcd".to_owned()], vec!["ef".to_owned(), "g".to_owned()]];
         assert_eq!(align_columns(&rows), ["a   bcd", "ef  g"]);
     }

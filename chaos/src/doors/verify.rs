@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn alert_count_must_match_sent_events() {
+    fn alert_verifier_compares_alert_count_with_sent_events() {
         let none = BTreeMap::new();
         assert_eq!(verify_alerts(&doors(5, 0), &[alert("1")], &valid_notifications()), Vec::<String>::new());
         assert_eq!(verify_alerts(&doors(5, 0), &[], &none).len(), 1);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn double_counted_event_is_rejected() {
+    fn alert_verifier_detects_event_counted_twice() {
         // A door was forced four times, and one of these events is in the log twice.
         let events = [("p", 0), ("q", 1), ("r", 2), ("s", 3), ("again", 3)];
         let findings = verify_alerts(
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn notifications_must_be_consistent_and_stored() {
+    fn alert_verifier_detects_missing_differing_or_unstored_notifications() {
         assert_eq!(verify_alerts(&doors(5, 0), &[alert("1")], &BTreeMap::new()).len(), 1, "no notification");
         let mut received = valid_notifications();
         received.get_mut("alert/1").unwrap().deliveries = 9;

@@ -41,9 +41,10 @@ impl Deployment {
         let binary = binary.canonicalize()?;
         let planted_bug = planted_bug.map(str::to_owned);
         let collector = Collector::start().await?;
-        let mut site = Self { cluster, collector, endpoints, binary, had_wrong_clock: false, planted_bug, recipient };
-        site.node_names().iter().try_for_each(|name| site.configure(name))?;
-        Ok(site)
+        let mut deployment =
+            Self { cluster, collector, endpoints, binary, had_wrong_clock: false, planted_bug, recipient };
+        deployment.node_names().iter().try_for_each(|name| deployment.configure(name))?;
+        Ok(deployment)
     }
 
     pub fn node_names(&self) -> Vec<String> {

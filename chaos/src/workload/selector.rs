@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn suspected_node_comes_last_until_healthy() {
+    fn node_selector_tries_suspected_node_last_until_healthy() {
         let selector = three_node_selector();
         selector.mark_refusing(0);
         assert_eq!(selector.candidates(0), [1, 0]);
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn region_is_down_only_if_all_nodes_refuse() {
+    fn region_counts_as_down_only_if_all_nodes_refuse_connections() {
         let selector = three_node_selector();
         selector.mark_refusing(0);
         selector.mark_slow(1);

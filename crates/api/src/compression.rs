@@ -71,7 +71,7 @@ pub(crate) async fn compress(response: Response) -> Response {
     if size < COMPRESS_BYTES_MIN as u64 || is_binary || headers.contains_key(ACCEPT_RANGES) {
         return response;
     }
-    let (mut head, body) = response.into_parts();
+    let (mut parts, body) = response.into_parts();
     // The body is already in memory, so that collecting it cannot fail.
     let uncompressed = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let compressed = if uncompressed.len() <= INLINE_BYTES_MAX {
@@ -80,13 +80,13 @@ pub(crate) async fn compress(response: Response) -> Response {
         let uncompressed = uncompressed.clone();
         tokio::task::spawn_blocking(move || gzip(&uncompressed)).await.unwrap_or_default()
     };
-    head.headers.append(VARY, HeaderValue::from_static("accept-encoding"));
+    parts.headers.append(VARY, HeaderValue::from_static("accept-encoding"));
     if compressed.is_empty() {
-        return Response::from_parts(head, Body::from(uncompressed));
+        return Response::from_parts(parts, Body::from(uncompressed));
     }
-    head.headers.remove(CONTENT_LENGTH);
-    head.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    Response::from_parts(head, Body::from(compressed))
+    parts.headers.remove(CONTENT_LENGTH);
+    parts.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    Response::from_parts(parts, Body::from(compressed))
 }
 
 /// Compresses bytes. Returns an empty vector on failure.
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn accept_encoding_selects_gzip() {
+    fn accept_encoding_header_decides_whether_gzip_is_used() {
         let accepts = |lines: &[&str]| accepts_gzip(&headers(ACCEPT_ENCODING, lines));
         for accepted in ["gzip", "deflate, gzip;q=1.0, *;q=0.5", "GZIP", "*", "br;q=1, x-gzip; q=0.1", "gzip, *;q=0"] {
             assert!(accepts(&[accepted]), "{accepted}");
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn only_single_gzip_encoding_is_supported() {
+    fn request_content_encoding_supports_only_single_gzip() {
         let parse_encoding = |lines: &[&str]| is_compressed(&headers(CONTENT_ENCODING, lines));
         assert_eq!(
             [parse_encoding(&[]), parse_encoding(&["identity"]), parse_encoding(&[""])],

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn origins_are_normalised_like_browsers() {
+    fn cors_origins_are_normalised_as_browsers_send_them() {
         for (text, origin) in [
             ("https://app.example.com", "https://app.example.com"),
             ("HTTPS://App.Example.com:443/", "https://app.example.com"),

@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn preconditions_follow_rfc_9110() {
+    fn conditional_headers_are_parsed_per_rfc_9110() {
         let parse = |name, value: &str| {
             parse_conditions(&[(name, value.as_bytes())]).map(ConditionalHeaders::into_precondition)
         };
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn if_match_and_if_none_match_combine() {
+    fn if_match_and_if_none_match_combine_into_one_precondition() {
         let both = |if_match: &str, if_none_match: &str| {
             parse_conditions(&[(IF_MATCH, if_match.as_bytes()), (IF_NONE_MATCH, if_none_match.as_bytes())])
                 .expect("they are well formed")
@@ -574,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn durability_accepts_only_canonical_spelling() {
+    fn durability_header_accepts_only_canonical_spelling() {
         assert_eq!(parse_durability("region"), Ok(Durability::Region));
         assert_eq!(parse_durability("remote:2"), Ok(Durability::Remote(2)));
         for invalid in ["", "remote", "remote:", "remote:0", "remote:+1", "remote:01", "remote:17", "remote:300", "all"]
@@ -598,7 +598,7 @@ mod tests {
     }
 
     #[test]
-    fn if_match_support_matches_openapi_document() {
+    fn routes_accepting_if_match_agree_with_openapi_document() {
         let document: serde_json::Value = serde_json::from_str(include_str!("../openapi.json")).unwrap();
         let headers = HeaderMap::from_iter([(IF_MATCH, HeaderValue::from_static("\"7\""))]);
         for (route, operations) in document["paths"].as_object().unwrap() {

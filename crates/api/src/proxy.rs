@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn client_is_rightmost_untrusted_hop() {
+    fn forwarded_client_address_is_rightmost_untrusted_hop() {
         let client = |lines: &[&[u8]]| resolve_client(ProxyHeader::XForwardedFor, lines);
         let expected = Ok(address("192.0.2.1"));
         assert_eq!(client(&[b"192.0.2.1"]), expected);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn chain_without_client_reports_cause() {
+    fn proxy_header_without_client_address_gives_specific_error() {
         let header = ProxyHeader::XForwardedFor;
         let client = |line: &str| resolve_client(header, &[line.as_bytes()]);
         assert_eq!(resolve_client(header, &[]), Err(ClientAddressError::MissingHeader(header)));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn overly_wide_or_ambiguous_config_is_rejected() {
+    fn overly_wide_or_ambiguous_proxy_config_is_rejected() {
         for (network, cause) in [
             ("0.0.0.0/0", "list only the proxies"),
             ("::/0", "list only the proxies"),
@@ -238,7 +238,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn client_cannot_spoof_its_address(sent in r#"(for=|[",;\\= é]|10\.[12]\.0\.1|[ -~]){0,20}"#) {
+        fn client_cannot_spoof_its_address_in_proxy_headers(sent in r#"(for=|[",;\\= é]|10\.[12]\.0\.1|[ -~]){0,20}"#) {
             let appended = [
                 (ProxyHeader::XForwardedFor, "192.0.2.1, 10.2.0.1"),
                 (ProxyHeader::Forwarded, r#"for="192.0.2.1:80";host="a,\"b", for=10.1.0.1"#),

@@ -212,11 +212,11 @@ impl Archive {
     pub fn snapshot(&self, tenants: &Tenants, span: Span) -> Snapshot {
         let (files, rows) = {
             let state = self.state.read();
-            let wanted = state.files.iter().filter(|(partition, _)| tenants.contains(&partition.tenant));
+            let selected = state.files.iter().filter(|(partition, _)| tenants.contains(&partition.tenant));
             let files =
-                wanted.flat_map(|(_, files)| files.iter().filter(|file| file.may_contain(span)).cloned()).collect();
-            let wanted = |entry: &&Arc<Row>| tenants.contains(&entry.tenant) && span.contains(entry.time_ms);
-            (files, state.buffer.rows().filter(wanted).cloned().collect::<Vec<_>>())
+                selected.flat_map(|(_, files)| files.iter().filter(|file| file.may_contain(span)).cloned()).collect();
+            let selected = |entry: &&Arc<Row>| tenants.contains(&entry.tenant) && span.contains(entry.time_ms);
+            (files, state.buffer.rows().filter(selected).cloned().collect::<Vec<_>>())
         };
         let buffered = group_by_file(&rows).into_values().map(|rows| row::rows_to_batch(rows.iter().map(Arc::as_ref)));
         let buffered =

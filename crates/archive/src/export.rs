@@ -66,7 +66,7 @@ pub fn is_exportable_tenant(tenant: &str) -> bool {
 ///
 /// # Errors
 /// Fails if rows cannot be written as Parquet.
-pub fn encode_files(rows: &[ExportRow], with_lines: bool) -> Result<Vec<ExportFile>, ArchiveError> {
+pub fn encode_files(rows: &[ExportRow], with_raw_lines: bool) -> Result<Vec<ExportFile>, ArchiveError> {
     let mut partitions: BTreeMap<(Partition, bool), Vec<&ExportRow>> = BTreeMap::new();
     for row in rows {
         let key = Partition::for_event(&row.entry.tenant, row.entry.time_ms(), row.entry.event.received_ms);
@@ -74,7 +74,7 @@ pub fn encode_files(rows: &[ExportRow], with_lines: bool) -> Result<Vec<ExportFi
     }
     let files = partitions.into_iter().map(|((partition, stray), mut rows)| {
         rows.sort_by_key(|row| (row.entry.time_ms(), row.entry.event.id));
-        encode_file(&partition, stray, &rows, with_lines)
+        encode_file(&partition, stray, &rows, with_raw_lines)
     });
     files.collect()
 }
@@ -83,10 +83,10 @@ fn encode_file(
     partition: &Partition,
     stray: bool,
     rows: &[&ExportRow],
-    with_lines: bool,
+    with_raw_lines: bool,
 ) -> Result<ExportFile, ArchiveError> {
     let bytes: Bytes =
-        write::encode_file(&partition.tenant, CompressionLevel::Compact, [to_batch(rows, with_lines)])?.into();
+        write::encode_file(&partition.tenant, CompressionLevel::Compact, [to_batch(rows, with_raw_lines)])?.into();
     let first_ms = rows.first().map_or(0, |row| row.entry.time_ms());
     let stray = if stray { "stray-" } else { "" };
     let hash = FileName::short_hash(&blake3::hash(&bytes));
@@ -95,16 +95,17 @@ fn encode_file(
     Ok(ExportFile { path, bytes })
 }
 
-fn to_batch(rows: &[&ExportRow], with_lines: bool) -> RecordBatch {
-    let inner = row::entries_to_batch(rows.iter().map(|row| &row.entry));
+fn to_batch(rows: &[&ExportRow], with_raw_lines: bool) -> RecordBatch {
+    let archive_batch = row::entries_to_batch(rows.iter().map(|row| &row.entry));
     let mut uid = StringBuilder::new();
     let mut raw = StringBuilder::new();
     for row in rows {
         uid.append_value(row.entry.event.id.to_string());
-        raw.append_option(row.line.as_ref().filter(|_| with_lines).map(|line| text::decode_line(line)));
+        raw.append_option(row.line.as_ref().filter(|_| with_raw_lines).map(|line| text::decode_line(line)));
     }
-    let inner_schema = inner.schema();
-    let without_raw = inner_schema.fields().iter().zip(inner.columns()).filter(|(field, _)| field.name() != RAW_COLUMN);
+    let archive_schema = archive_batch.schema();
+    let without_raw =
+        archive_schema.fields().iter().zip(archive_batch.columns()).filter(|(field, _)| field.name() != RAW_COLUMN);
     let mut columns: Vec<ArrayRef> = without_raw.map(|(_, column)| Arc::clone(column)).collect();
     columns.extend([Arc::new(uid.finish()) as ArrayRef, Arc::new(raw.finish())]);
     RecordBatch::try_new(Arc::clone(&SCHEMA), columns).expect("the columns are built from the same lists as the schema")
@@ -166,10 +167,10 @@ mod tests {
     #[test]
     fn raw_lines_are_exported_only_on_request() {
         let rows = [ExportRow { line: None, ..row("acme", 1, NOW_MS) }, row("acme", 2, NOW_MS + 1)];
-        for with_lines in [false, true] {
-            let batch = first_batch(&encode_files(&rows, with_lines).unwrap()[0]);
+        for with_raw_lines in [false, true] {
+            let batch = first_batch(&encode_files(&rows, with_raw_lines).unwrap()[0]);
             let raw = batch.column_by_name("raw").unwrap().as_string::<i32>();
-            assert!(raw.is_null(0) && raw.is_null(1) != with_lines);
+            assert!(raw.is_null(0) && raw.is_null(1) != with_raw_lines);
         }
     }
 }

@@ -61,12 +61,12 @@ impl NewFile {
     pub(crate) fn encode(
         partition: Partition,
         stray: bool,
-        effort: CompressionLevel,
+        compression: CompressionLevel,
         batches: impl IntoIterator<Item = RecordBatch>,
     ) -> Result<Self, ArchiveError> {
         let mut rows = 0;
         let counted = batches.into_iter().inspect(|batch| rows += batch.num_rows() as u64);
-        let bytes = write::encode_file(&partition.tenant, effort, counted)?.into();
+        let bytes = write::encode_file(&partition.tenant, compression, counted)?.into();
         Ok(Self { partition, stray, rows, bytes })
     }
 

@@ -14,14 +14,14 @@ use std::sync::Arc;
 /// deletes unfinished files and those of later commits, which a crash has left behind, but no foreign files.
 pub(crate) fn find_files(
     root: &Path,
-    files: &FileCipher,
+    cipher: &FileCipher,
     epoch: u64,
     remove_leftovers: bool,
 ) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
     let mut entries = Vec::new();
     for (tenant, tenant_path) in list_folder(root)? {
-        let Some(tenant) = layout::parse_tenant_folder(&tenant, files) else { continue };
-        let files = keys::load_tenant_key(root, files, &tenant)?;
+        let Some(tenant) = layout::parse_tenant_folder(&tenant, cipher) else { continue };
+        let cipher = keys::load_tenant_key(root, cipher, &tenant)?;
         for (day, day_path) in if tenant_path.is_dir() { list_folder(&tenant_path)? } else { Vec::new() } {
             for (hour, hour_path) in if day_path.is_dir() { list_folder(&day_path)? } else { Vec::new() } {
                 let Some(partition) = Partition::parse(&tenant, &day, &hour).filter(|_| hour_path.is_dir()) else {
@@ -42,7 +42,7 @@ pub(crate) fn find_files(
                         partition.clone(),
                         parsed,
                         size_bytes,
-                        FileSource::NodeKeys(files.clone()),
+                        FileSource::NodeKeys(cipher.clone()),
                     ));
                 }
                 if remove_leftovers {

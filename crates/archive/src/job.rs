@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn remove_cancels_job_and_frees_slot() {
+    async fn removing_search_job_cancels_it_and_frees_slot() {
         let jobs = SearchJobs::default();
         let job = jobs.start(1, job_info("ann", 7), || 0, run_until_cancelled).unwrap();
         assert_eq!(jobs.start(2, job_info("bob", 7), || 0, run_until_cancelled).err(), Some(NoSlotError));
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tenants_and_platform_have_separate_slots() {
+    async fn tenants_and_platform_have_separate_search_job_slots() {
         let jobs = SearchJobs::default();
         let platform = TenantId::PLATFORM.get();
         let owners = [7, 7, 8, 9, 10, platform, platform, platform];
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn results_are_evicted_by_age_tenant_and_size() {
+    async fn job_results_are_evicted_by_age_tenant_and_size() {
         let jobs = SearchJobs::default();
         let run = async |id: u128, owner_tenant: u64, now_ms: u64, size_bytes: usize| {
             let result = SearchResult { size_bytes, ..SearchResult::default() };

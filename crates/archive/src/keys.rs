@@ -10,12 +10,12 @@ pub fn folder(root: &Path) -> PathBuf {
 }
 
 /// Returns the path of a tenant's key. In encrypted archives it does not show the tenant's name.
-pub(crate) fn key_path(root: &Path, files: &FileCipher, tenant: &str) -> PathBuf {
-    folder(root).join(files.encrypt_name(tenant))
+pub(crate) fn key_path(root: &Path, cipher: &FileCipher, tenant: &str) -> PathBuf {
+    folder(root).join(cipher.encrypt_name(tenant))
 }
 
 /// Returns the encryption for a tenant's files, with its stored key if it has one.
-pub(crate) fn load_tenant_key(root: &Path, files: &FileCipher, tenant: &str) -> Result<FileCipher, ArchiveError> {
-    let path = key_path(root, files, tenant);
-    files.for_tenant(&path).map_err(|error| disk::open_error(&path, error))
+pub(crate) fn load_tenant_key(root: &Path, cipher: &FileCipher, tenant: &str) -> Result<FileCipher, ArchiveError> {
+    let path = key_path(root, cipher, tenant);
+    cipher.for_tenant(&path).map_err(|error| disk::open_error(&path, error))
 }

@@ -60,8 +60,8 @@ impl Partition {
         Span { from_ms: self.hour * HOUR_MS, to_ms: (self.hour + 1) * HOUR_MS }
     }
     /// Returns the folder below `root`. In encrypted archives it does not show the tenant's name.
-    pub fn folder(&self, root: &Path, files: &FileCipher) -> PathBuf {
-        root.join(format!("{TENANT_PREFIX}{}", files.encrypt_name(&self.tenant)))
+    pub fn folder(&self, root: &Path, cipher: &FileCipher) -> PathBuf {
+        root.join(format!("{TENANT_PREFIX}{}", cipher.encrypt_name(&self.tenant)))
             .join(format!("day={}", format_day(self.hour / 24)))
             .join(format!("hour={:02}", self.hour % 24))
     }
@@ -75,8 +75,8 @@ impl Partition {
 }
 
 /// Returns the tenant whose folder has this name.
-pub fn parse_tenant_folder(folder: &str, files: &FileCipher) -> Option<String> {
-    files.decrypt_name(folder.strip_prefix(TENANT_PREFIX)?)
+pub fn parse_tenant_folder(folder: &str, cipher: &FileCipher) -> Option<String> {
+    cipher.decrypt_name(folder.strip_prefix(TENANT_PREFIX)?)
 }
 
 /// Whether a text may name a tenant's folder. Such a name never leads outside the archive.
@@ -140,7 +140,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn stray_events_use_partition_of_receipt() {
+    fn very_late_events_are_partitioned_by_receipt_time() {
         let tenant: Arc<str> = "acme".into();
         let now = 1_795_467_600_000;
         let (recent, stray) = Partition::for_event(&tenant, now - HOUR_MS, now);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn tenant_names_cannot_escape_archive() {
+    fn tenant_name_check_rejects_path_traversal() {
         for name in ["", "..", ".", "a/b", "../b", "a\0", ".hidden", "tenant=x"] {
             assert!(!is_valid_tenant_name(name), "{name:?}");
         }
@@ -165,17 +165,17 @@ mod tests {
         #[test]
         fn folder_and_file_names_round_trip(hour in 0..70_000_000_u64, epoch: u64, rows: u64, stray: bool, bytes: [u8; 8]) {
             let partition = Partition { tenant: "acme".into(), hour };
-            let files = FileCipher::plain();
-            let folder = partition.folder(Path::new(""), &files);
+            let cipher = FileCipher::plain();
+            let folder = partition.folder(Path::new(""), &cipher);
             let names: Vec<_> = folder.iter().map(|name| name.to_str().unwrap()).collect();
-            let tenant = parse_tenant_folder(names[0], &files).unwrap();
+            let tenant = parse_tenant_folder(names[0], &cipher).unwrap();
             prop_assert_eq!(Partition::parse(&tenant, names[1], names[2]), Some(partition));
             let hash = FileName::short_hash(&blake3::hash(&bytes));
             let name = FileName { epoch, rows, stray, hash };
             prop_assert_eq!(FileName::parse(&name.format()), Some(name));
         }
         #[test]
-        fn arbitrary_names_never_panic(text in "\\PC{0,40}", day in "\\PC{0,12}") {
+        fn parsing_arbitrary_file_names_never_panics(text in "\\PC{0,40}", day in "\\PC{0,12}") {
             let _ = FileName::parse(&text);
             let _ = Partition::parse(&text, &format!("day={day}"), &text);
         }

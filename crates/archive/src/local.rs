@@ -56,7 +56,7 @@ pub struct LocalArchive {
     pub archive: Arc<Archive>,
     root: PathBuf,
     /// The encryption settings for files.
-    pub(crate) files: FileCipher,
+    pub(crate) cipher: FileCipher,
     /// The last commit. The lock serialises all changes of files.
     pub(crate) commit: Mutex<Commit>,
 }
@@ -90,22 +90,22 @@ impl LocalArchive {
     }
 
     /// Opens the archive in a folder, or creates it. Removes the leftovers of a crash.
-    pub fn open_with(root: &Path, files: &FileCipher) -> Result<Self, ArchiveError> {
+    pub fn open_with(root: &Path, cipher: &FileCipher) -> Result<Self, ArchiveError> {
         fs::create_dir_all(root).map_err(disk_error(root))?;
-        let commit = read_commit(&root.join(COMMIT_FILE), files)?;
+        let commit = read_commit(&root.join(COMMIT_FILE), cipher)?;
         for path in &commit.replaced {
             let _ = fs::remove_file(root.join(path));
         }
         let archive = Arc::<Archive>::default();
         // `true`: delete unfinished files and those of later epochs.
-        archive.apply(commit.checkpoint(), find_files(root, files, commit.epoch, true)?, None);
-        Ok(Self { archive, root: root.to_owned(), files: files.clone(), commit: Mutex::new(commit) })
+        archive.apply(commit.checkpoint(), find_files(root, cipher, commit.epoch, true)?, None);
+        Ok(Self { archive, root: root.to_owned(), cipher: cipher.clone(), commit: Mutex::new(commit) })
     }
 
     /// Lists the files of an archive that no node has open, without changing anything.
-    pub(crate) fn list_offline(root: &Path, files: &FileCipher) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
-        let commit = read_commit(&root.join(COMMIT_FILE), files)?;
-        let mut entries = find_files(root, files, commit.epoch, false)?;
+    pub(crate) fn list_offline(root: &Path, cipher: &FileCipher) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
+        let commit = read_commit(&root.join(COMMIT_FILE), cipher)?;
+        let mut entries = find_files(root, cipher, commit.epoch, false)?;
         entries.sort_by(|left, right| left.partition.cmp(&right.partition));
         let is_live = |file: &Arc<FileEntry>| !commit.replaced.iter().any(|path| root.join(path) == file.path);
         Ok(entries.into_iter().filter(is_live).collect())
@@ -150,7 +150,7 @@ impl LocalArchive {
         let commit = self.commit.lock();
         self.swap_files(commit.checkpoint(), Vec::new(), &files);
         for file in files {
-            let folder = file.partition.folder(&self.root, &self.files);
+            let folder = file.partition.folder(&self.root, &self.cipher);
             drop(file);
             disk::remove_empty_folders(&self.root, &folder);
         }
@@ -212,12 +212,12 @@ impl LocalArchive {
         written: &mut Vec<Arc<FileEntry>>,
     ) -> Result<(), ArchiveError> {
         let name = FileName { epoch, rows, stray, hash: FileName::short_hash(&blake3::hash(&bytes)) };
-        let files = self.tenant_encryption(&partition.tenant)?;
-        let bytes = files.seal(bytes.into());
-        let folder = partition.folder(&self.root, &self.files);
+        let cipher = self.tenant_cipher(&partition.tenant)?;
+        let bytes = cipher.seal(bytes.into());
+        let folder = partition.folder(&self.root, &self.cipher);
         disk::create_folder(&self.root, &folder)?;
         let path = folder.join(name.format());
-        written.push(FileEntry::new(path.clone(), partition, name, bytes.len() as u64, FileSource::NodeKeys(files)));
+        written.push(FileEntry::new(path.clone(), partition, name, bytes.len() as u64, FileSource::NodeKeys(cipher)));
         disk::write_unsynced(&path, &bytes)
     }
 
@@ -243,10 +243,10 @@ impl LocalArchive {
             let new = Commit { version: VERSION, epoch, next, replaced, complete_since_ms, is_retired: false };
             let json = serde_json::to_vec_pretty(&new).expect("names and numbers have a JSON form");
             let path = self.root.join(COMMIT_FILE);
-            let written = disk::write(&path, &self.files.seal(json));
+            let written = disk::write(&path, &self.cipher.seal(json));
             // A commit whose file has its final name counts, even if the folder could not be synced. After a crash
             // there is either this commit or the one before, and the files of both are complete.
-            if written.is_err() && !read_commit(&path, &self.files).is_ok_and(|stored| stored == new) {
+            if written.is_err() && !read_commit(&path, &self.cipher).is_ok_and(|stored| stored == new) {
                 return written;
             }
             *current = new;
@@ -294,13 +294,13 @@ impl LocalArchive {
 
     /// Returns the encryption for a new file of a tenant, and creates the tenant's key if needed. The caller holds the
     /// commit lock.
-    fn tenant_encryption(&self, tenant: &str) -> Result<FileCipher, ArchiveError> {
-        if self.files.key().is_some() {
-            let path = key_path(self.root(), &self.files, tenant);
+    fn tenant_cipher(&self, tenant: &str) -> Result<FileCipher, ArchiveError> {
+        if self.cipher.key().is_some() {
+            let path = key_path(self.root(), &self.cipher, tenant);
             disk::create_folder(self.root(), &folder(self.root()))?;
-            self.files.generate_tenant_key(&path).map_err(disk_error(&path))?;
+            self.cipher.generate_tenant_key(&path).map_err(disk_error(&path))?;
         }
-        load_tenant_key(self.root(), &self.files, tenant)
+        load_tenant_key(self.root(), &self.cipher, tenant)
     }
 
     /// Removes the events of a tenant, and its key. Returns the name of the key, if it had one.
@@ -315,13 +315,13 @@ impl LocalArchive {
             || Vec::from_iter(self.archive.files().into_iter().filter(|file| *file.partition.tenant == *tenant));
         self.remove(files());
         let _commit_lock = self.commit.lock();
-        let path = key_path(self.root(), &self.files, tenant);
+        let path = key_path(self.root(), &self.cipher, tenant);
         if !files().is_empty() {
             return Err(disk_error(&path)(std::io::Error::other(
                 "new events of the tenant arrived during the erasure",
             )));
         }
-        let key = load_tenant_key(self.root(), &self.files, tenant)?.tenant_key_id().map(str::to_owned);
+        let key = load_tenant_key(self.root(), &self.cipher, tenant)?.tenant_key_id().map(str::to_owned);
         if key.is_some() {
             std::fs::remove_file(&path).map_err(disk_error(&path))?;
         }
@@ -329,11 +329,11 @@ impl LocalArchive {
     }
 }
 
-fn read_commit(path: &Path, files: &FileCipher) -> Result<Commit, ArchiveError> {
+fn read_commit(path: &Path, cipher: &FileCipher) -> Result<Commit, ArchiveError> {
     let broken = |reason: String| ArchiveError::Broken { path: path.display().to_string(), reason };
     match fs::read(path) {
         Ok(bytes) => {
-            let bytes = files.unseal(bytes).map_err(|error| broken(error.to_string()))?;
+            let bytes = cipher.unseal(bytes).map_err(|error| broken(error.to_string()))?;
             let commit: Commit = serde_json::from_slice(&bytes).map_err(|error| broken(error.to_string()))?;
             if commit.version != VERSION {
                 return Err(broken(format!("unknown version {}", commit.version)));

@@ -204,7 +204,7 @@ mod tests {
     use crate::row::tests::entry;
 
     #[test]
-    fn holds_raise_limit_while_disk_has_space() {
+    fn legal_holds_raise_archive_size_limit_if_disk_allows() {
         let folder = tempfile::tempdir().unwrap();
         let archive = crate::LocalArchive::open(folder.path()).unwrap();
         for (sequence, tenant) in (0..).zip(["acme", "globex"]) {

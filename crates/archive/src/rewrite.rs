@@ -12,7 +12,7 @@ impl LocalArchive {
         let mut files = self.files();
         let broken = self.broken_files();
         let is_plain = |file: &FileEntry| matches!(file.key(), Ok(None)) && !broken.contains_key(&file.path);
-        files.retain(|file| self.files.key().is_some() && is_plain(file));
+        files.retain(|file| self.cipher.key().is_some() && is_plain(file));
         files
     }
 

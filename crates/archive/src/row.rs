@@ -415,7 +415,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn hostless_and_latin1_lines_round_trip() {
+    fn hostless_and_latin1_syslog_lines_round_trip_through_columns() {
         for line in
             [&b"<38>Jun 15 02:04:59 sshd[1]: Failed password for root from ::1 port 4 ssh2"[..], b"login of M\xfcller"]
         {
@@ -431,7 +431,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn audit_fast_path_yields_same_row() {
+    fn audit_fast_path_builds_same_row_as_general_path() {
         let extra = r#","region":"eu","node":"eu-1","reason":"a \"b\"","tenant":"acme","user":"Ann","session":"s","address":"::1",
             "resource":"users/Jörg","fields":["a","b"],"request_id":"r","detail_digest":"d","count":3,"country":"CH""#;
         for action in ["login", "user.create", "role.grant", "record.view", "other"] {

@@ -352,7 +352,7 @@ mod tests {
     use crate::row::tests::entry;
 
     #[test]
-    fn request_and_snapshot_round_trip() {
+    fn search_request_and_snapshot_survive_serialisation() {
         let folder = tempfile::tempdir().unwrap();
         let archive = crate::LocalArchive::open(folder.path()).unwrap();
         archive.append("events/eu", 0, Some(entry("acme", 0, 1_795_467_600_000, r#"{"a":1}"#)), 0);

@@ -78,7 +78,7 @@ fn encryption_reports_and_skips_broken_file() {
 }
 
 #[test]
-fn wrong_key_fails_and_leaves_archive_intact() {
+fn opening_with_wrong_key_fails_and_leaves_archive_intact() {
     let folder = tempfile::tempdir().unwrap();
     let archive = LocalArchive::open_with(folder.path(), &file_cipher(1)).unwrap();
     archive.append("events/eu", 0, Some(event("acme", 0)), NOW_MS);
@@ -111,7 +111,7 @@ fn restored_file_of_erased_tenant_is_unreadable() {
 }
 
 #[test]
-fn compact_audit_row_reads_back_with_fields() {
+fn omitted_audit_fields_are_rebuilt_on_read() {
     let [full, short] = [false, true].map(|use_fast_path| {
         let folder = tempfile::tempdir().unwrap();
         let archive = LocalArchive::open(folder.path()).unwrap();

@@ -195,7 +195,7 @@ proptest! {
 }
 
 #[test]
-fn hunt_filters_alerts_but_reads_earlier_events() {
+fn hunt_limits_alerts_to_span_but_correlates_earlier_events() {
     let folder = tempfile::tempdir().unwrap();
     // Three failures, ten seconds apart, then an export.
     let actions = [(0, 1, 1, 0, 0), (10, 1, 1, 0, 0), (10, 1, 1, 0, 0), (10, 1, 1, 2, 0)];
@@ -211,7 +211,7 @@ fn hunt_filters_alerts_but_reads_earlier_events() {
 }
 
 #[test]
-fn filtered_alerts_do_not_count_towards_limit() {
+fn filtered_out_alerts_do_not_count_towards_hunt_limit() {
     let folder = tempfile::tempdir().unwrap();
     // More exports than a hunt keeps, then three failures.
     let mut actions = vec![(0, 1, 1, 2, 0); ALERTS_MAX + 1];
@@ -262,7 +262,7 @@ fn hunt_reads_only_permitted_audit_entries() {
 }
 
 #[test]
-fn hunt_times_out() {
+fn hunt_fails_when_time_limit_is_exceeded() {
     let folder = tempfile::tempdir().unwrap();
     let archive = build_archive(folder.path(), &raw_events(&[(0, 1, 1, 2, 0)]), 1);
     let short = SearchLimits { time: std::time::Duration::ZERO, ..SearchLimits::default() };
@@ -287,7 +287,7 @@ fn forecast_counts_alerts_within_limits() {
 }
 
 #[test]
-fn forecast_uses_owner_and_ignores_future_timestamps() {
+fn forecast_knows_event_tenant_and_ignores_future_timestamps() {
     let folder = tempfile::tempdir().unwrap();
     let mut arrivals = raw_events(&vec![(3_600, 1, 1, 2, 0); 24]);
     // One more event, which claims to have happened in 2099.

@@ -78,7 +78,7 @@ proptest! {
 }
 
 #[test]
-fn uncommitted_files_are_ignored() {
+fn reopened_archive_ignores_uncommitted_files() {
     let root = tempfile::tempdir().unwrap();
     let folder = root.path().join("archive");
     let archive = archive_with_events(&folder, 30);
@@ -137,7 +137,7 @@ fn duplicate_event_is_stored_once() {
 }
 
 #[test]
-fn encoding_is_deterministic() {
+fn archive_file_encoding_is_deterministic() {
     let first = tempfile::tempdir().unwrap();
     let second = tempfile::tempdir().unwrap();
     let names = |folder: &Path| -> Vec<_> {
@@ -173,7 +173,7 @@ fn ten_day_archive(folder: &Path) -> LocalArchive {
 
 // Invariant (detection): Events under legal hold are never deleted.
 #[test]
-fn expired_days_are_removed_unless_held() {
+fn retention_removes_expired_days_unless_under_legal_hold() {
     let folder = tempfile::tempdir().unwrap();
     let archive = ten_day_archive(folder.path());
     let now_ms = NOW_MS + 9 * DAY_MS;
@@ -216,7 +216,7 @@ fn disk_limit_removes_oldest_days_first() {
 
 // Invariant (tenants): A flood of events from one tenant does not shorten the retention of others.
 #[test]
-fn flood_evicts_only_flooding_tenant() {
+fn disk_limit_removes_only_events_of_flooding_tenant() {
     let folder = tempfile::tempdir().unwrap();
     let archive = ten_day_archive(folder.path());
     let before = archive.size_bytes();
@@ -239,7 +239,7 @@ fn flood_evicts_only_flooding_tenant() {
 }
 
 #[test]
-fn hold_covers_stray_events() {
+fn legal_hold_protects_events_received_very_late() {
     let folder = tempfile::tempdir().unwrap();
     let archive = LocalArchive::open(folder.path()).unwrap();
     let received_ms = NOW_MS + 60 * DAY_MS;
@@ -263,7 +263,7 @@ fn hold_covers_stray_events() {
 }
 
 #[test]
-fn retried_commit_keeps_its_files() {
+fn flush_retried_after_failed_commit_loses_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 10);
     let commit = folder.path().join("commit.json");

@@ -24,7 +24,7 @@ fn temp_file(bytes: &[u8]) -> tempfile::NamedTempFile {
 }
 
 #[test]
-fn multiple_row_groups_round_trip() {
+fn parquet_table_with_several_row_groups_round_trips() {
     const ROWS: usize = 3_000;
     let long_text = |row: usize| Value::Text(format!("{row:016}").repeat(2_000));
     let mut writer = TableWriter::new(Vec::new(), &[("number", FieldKind::Int), ("text", FieldKind::Text)]).unwrap();
@@ -42,7 +42,7 @@ fn multiple_row_groups_round_trip() {
 }
 
 #[test]
-fn varying_trailing_zeros_round_trip() {
+fn parquet_table_preserves_trailing_zeros_of_decimals() {
     let texts = || ["1.50", "2"].into_iter().cycle().take(200_010);
     let mut writer = TableWriter::new(Vec::new(), &[("price", FieldKind::Decimal)]).unwrap();
     for text in texts() {
@@ -53,7 +53,7 @@ fn varying_trailing_zeros_round_trip() {
 }
 
 #[test]
-fn truncated_file_error_names_path() {
+fn error_for_truncated_parquet_file_includes_path() {
     let bytes = std::fs::read(PANDAS).unwrap();
     let file = temp_file(&bytes[..bytes.len() / 2]);
     assert!(read(file.path()).unwrap_err().to_string().contains(file.path().to_str().unwrap()));
@@ -63,7 +63,7 @@ fn truncated_file_error_names_path() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
     #[test]
-    fn damaged_files_never_panic(mutations in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
+    fn reading_damaged_parquet_files_never_panics(mutations in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
         let mut bytes = std::fs::read(PANDAS).unwrap();
         for (offset, byte) in mutations {
             let offset = offset.index(bytes.len());

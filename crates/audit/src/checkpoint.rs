@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn open_requires_key_of_same_log() {
+    fn opening_checkpoint_requires_key_of_same_log() {
         let note = Checkpoint::new(ORIGIN, 17, leaf_hash(b"x")).sign(&signer(ORIGIN, 1)).unwrap().to_string();
         let open_error = |key: &NoteSigner| Checkpoint::open(&note, &key.public_key()).unwrap_err();
         assert_eq!(open_error(&signer(ORIGIN, 2)), CheckpointError::Note(NoteError::NotSigned));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn open_rejects_malformed_checkpoint_text() {
+    fn signed_but_malformed_checkpoint_text_is_rejected() {
         let signer = signer(ORIGIN, 1);
         let root = leaf_hash(b"x");
         for text in [
@@ -163,7 +163,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn open_rejects_any_flipped_bit(bit in any::<usize>(), size in any::<u64>()) {
+        fn checkpoint_with_any_flipped_bit_is_rejected(bit in any::<usize>(), size in any::<u64>()) {
             let signer = signer(ORIGIN, 1);
             let checkpoint = Checkpoint::new(ORIGIN, size, leaf_hash(b"x"));
             let mut note = checkpoint.sign(&signer).unwrap().to_string().into_bytes();
@@ -175,7 +175,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_text_never_panics(text in "(.|\n){0,300}") {
+        fn checkpoint_parser_never_panics(text in "(.|\n){0,300}") {
             let _ = Checkpoint::open(&text, &signer(ORIGIN, 1).public_key());
             let _ = Checkpoint::parse(&text);
         }

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn full_event_matches_golden_leaf() {
+    fn full_audit_event_encoding_is_stable() {
         let leaf = String::from_utf8(sample_event().encode()).unwrap();
         assert_eq!(
             leaf,
@@ -279,14 +279,14 @@ mod tests {
     }
 
     #[test]
-    fn minimal_event_matches_golden_leaf() {
+    fn minimal_audit_event_encoding_is_stable() {
         let event = AuditEvent::new(1, "eu", "eu-1", 0, Action::Login, Outcome::Denied);
         let leaf = r#"{"v":1,"time_ms":1,"region":"eu","node":"eu-1","group":0,"action":"login","outcome":"denied"}"#;
         assert_eq!(event.encode(), leaf.as_bytes());
     }
 
     #[test]
-    fn decode_rejects_invalid_and_noncanonical_leaves() {
+    fn audit_event_decoder_rejects_invalid_and_noncanonical_json() {
         let leaf = String::from_utf8(sample_event().encode()).unwrap();
         let check = |changed: String, error| assert_eq!(AuditEvent::decode(changed.as_bytes()), Err(error));
         check(leaf.replace(":1,", ": 1,"), LeafError::NotCanonical);
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn largest_event_fits_in_leaf() {
+    fn oversized_audit_event_is_truncated_to_size_limit() {
         let longest_text = || "\u{1}".repeat(100_000);
         let mut event = AuditEvent::new(
             u64::MAX,
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn omitted_field_names_are_counted() {
+    fn truncated_audit_event_reports_number_of_omitted_fields() {
         let fields: Vec<_> = (0..300).map(|number| format!("f{number}")).collect();
         let names = truncate_fields(&fields);
         assert_eq!(names.len(), FIELDS_MAX);
@@ -333,7 +333,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
         #[test]
-        fn every_event_fits_and_round_trips(
+        fn any_audit_event_fits_size_limit_and_round_trips(
             texts in proptest::collection::vec(proptest::option::of(".{0,400}"), 8),
             fields in proptest::collection::vec(".{0,80}", 0..300),
         ) {
@@ -352,7 +352,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_leaves_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), bit in any::<usize>()) {
+        fn audit_event_decoder_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200), bit in any::<usize>()) {
             let _ = AuditEvent::decode(&bytes);
             let mut leaf = sample_event().encode();
             let bit = bit % (leaf.len() * 8);

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn verify_reports_each_kind_of_error() {
+    fn evidence_bundle_verification_reports_each_kind_of_error() {
         let keys = [cosigner_key("eu", 1), cosigner_key("us", 2)];
         let us = || "holdfast/c/us".to_owned();
         let verdict = verify(&bundle_file(true), &keys);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn any_changed_byte_is_detected() {
+    fn evidence_bundle_with_any_changed_byte_is_rejected() {
         let keys = [cosigner_key("eu", 1), cosigner_key("us", 2)];
         let original = bundle_file(true);
         for offset in 0..original.len() {
@@ -286,7 +286,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_input_is_rejected(bytes in any::<Vec<u8>>(), checkpoint in "(.|\n|— |/){0,100}") {
+        fn evidence_bundle_verification_rejects_arbitrary_input(bytes in any::<Vec<u8>>(), checkpoint in "(.|\n|— |/){0,100}") {
             let keys = [cosigner_key("eu", 1)];
             prop_assert!(!verify(&bytes, &keys).errors.is_empty());
             let _ = checkpoint.parse::<CosignerKey>();

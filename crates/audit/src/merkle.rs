@@ -231,7 +231,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn root_matches_rfc_6962_at_every_size() {
+    fn merkle_root_matches_rfc_6962_at_every_size() {
         let leaf_hashes = leaves(700);
         let mut frontier = Frontier::new();
         for size in 0..=leaf_hashes.len() {
@@ -246,7 +246,7 @@ pub(crate) mod tests {
 
     /// The first roots of the test tree that Certificate Transparency implementations share.
     #[test]
-    fn roots_match_certificate_transparency_vectors() {
+    fn merkle_roots_match_certificate_transparency_test_vectors() {
         let inputs: [&[u8]; 3] = [b"", b"\x00", b"\x10"];
         let expected = [
             "6e340b9cffb37a989ca544e6bb780a2c78901d3fb33738768511a30617afa01d",
@@ -265,7 +265,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn only_tile_level_hashes_are_stored() {
+    fn merkle_tree_stores_only_every_eighth_level() {
         let (_, stored) = build_tree(70_000);
         let leaf_hashes = leaves(70_000);
         assert_eq!(stored.len(), 70_000 + 70_000 / 256 + 70_000 / 65_536);
@@ -279,7 +279,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn storage_keys_preserve_node_order() {
+    fn merkle_node_storage_keys_sort_by_level_then_index() {
         let mut nodes =
             [TreeNode { level: 1, index: 0 }, TreeNode { level: 0, index: 256 }, TreeNode { level: 0, index: 255 }];
         nodes.sort();
@@ -288,7 +288,7 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..120), text in ".{0,60}") {
+        fn merkle_frontier_and_hash_decoders_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..120), text in ".{0,60}") {
             if let Ok(frontier) = Frontier::decode(&bytes) {
                 prop_assert_eq!(frontier.encode(), bytes);
                 let _ = frontier.root();

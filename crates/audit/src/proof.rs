@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn proofs_outside_tree_are_rejected() {
+    fn merkle_proof_generation_fails_outside_the_tree() {
         let (_, stored) = build_tree(5);
         assert_eq!(prove_inclusion(5, 5, reader(&stored)), Err(ProofError::OutOfRange));
         assert_eq!(prove_consistency(6, 5, reader(&stored)), Err(ProofError::OutOfRange));
@@ -308,7 +308,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn mutated_proofs_fail_verification(size in 2_u64..700, seed in any::<u64>(), bit in any::<usize>()) {
+        fn mutated_merkle_proofs_fail_verification(size in 2_u64..700, seed in any::<u64>(), bit in any::<usize>()) {
             let (frontier, stored) = build_tree(size);
             let leaf_hashes = leaves(size);
             let index = seed % size;
@@ -334,7 +334,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_proofs_never_panic(
+        fn merkle_proof_verification_never_panics(
             numbers in any::<[u64; 3]>(),
             proof in proptest::collection::vec(any::<[u8; 32]>().prop_map(Hash::from_bytes), 0..70),
         ) {

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_match_specification() {
+    fn tile_paths_match_c2sp_specification() {
         let check = |tile: Option<Tile>, path: &str| {
             assert_eq!(tile.unwrap().to_string(), path);
             assert_eq!(path.parse(), Ok(tile.unwrap()));
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn noncanonical_paths_are_rejected() {
+    fn noncanonical_tile_paths_are_rejected() {
         for path in [
             "tile/0/67",
             "tile/0/0067",
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn tiles_cover_log_exactly() {
+    fn tile_listing_covers_audit_log_exactly() {
         let paths: Vec<_> = Tile::all(256 * 256 + 300).map(|tile| tile.to_string()).collect();
         assert_eq!(paths.len(), 258 + 258 + 2 + 1);
         assert_eq!(paths[257], "tile/entries/257.p/44");
@@ -276,14 +276,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn paths_round_trip(level in 0..=LEVEL_MAX, index in any::<u64>(), width in 1..=TILE_WIDTH) {
+        fn tile_paths_round_trip(level in 0..=LEVEL_MAX, index in any::<u64>(), width in 1..=TILE_WIDTH) {
             for tile in [Tile::hashes(level, index, width).unwrap(), Tile::entries(index, width).unwrap()] {
                 prop_assert_eq!(tile.to_string().parse(), Ok(tile));
             }
         }
 
         #[test]
-        fn arbitrary_paths_never_panic(path in "(tile/)?([0-9x/.p+-]|entries){0,30}", other in ".{0,30}") {
+        fn tile_path_parser_never_panics(path in "(tile/)?([0-9x/.p+-]|entries){0,30}", other in ".{0,30}") {
             if let Ok(tile) = path.parse::<Tile>() {
                 prop_assert_eq!(tile.to_string(), path);
             }
@@ -291,7 +291,7 @@ mod tests {
         }
 
         #[test]
-        fn bundles_round_trip(
+        fn audit_entry_bundle_encoding_round_trips(
             entries in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 0..20)
         ) {
             let bytes = encode_entries(&entries).unwrap();
@@ -304,7 +304,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bundles_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
+        fn entry_bundle_and_hash_tile_decoders_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
             if let Ok(entries) = decode_entries(&bytes) {
                 prop_assert_eq!(encode_entries(&entries).unwrap(), bytes.clone());
             }
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_entries_and_bundles_are_rejected() {
+    fn oversized_audit_entries_and_bundles_are_rejected() {
         let entries = [vec![0; ENTRY_SIZE_BYTES_MAX], vec![0; ENTRY_SIZE_BYTES_MAX + 1]];
         assert_eq!(encode_entries(&entries[..1]).unwrap().len(), ENTRY_SIZE_BYTES_MAX + 2);
         assert_eq!(encode_entries(&entries), Err(BundleError::EntryTooLong { position: 1, size_bytes: 65_536 }));
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_round_trip() {
+    fn hash_tile_encoding_round_trips() {
         let hashes = [Hash::from_bytes([1; 32]), Hash::from_bytes([2; 32])];
         assert_eq!(decode_hashes(&encode_hashes(&hashes), 2).unwrap(), hashes);
         assert_eq!(decode_hashes(&encode_hashes(&hashes), 3), None);

@@ -117,7 +117,7 @@ impl RecomputedTree {
     }
 
     /// Compares the last computed hashes of an upper level with the tile that stores them.
-    fn compare(&mut self, level: u8, stored: Option<&[Hash]>) {
+    fn compare_with_stored_tile(&mut self, level: u8, stored: Option<&[Hash]>) {
         let computed = self.pending.remove(&level).unwrap_or_default();
         let height = u32::from(level) * u32::from(TILE_HEIGHT);
         let first = (self.frontier.size() >> height) - computed.len() as u64;
@@ -163,8 +163,8 @@ impl<S: AuditLogSource> Verifier<'_, S> {
             }
             let level_size = self.tile_tree.frontier.size() >> (u32::from(level) * u32::from(TILE_HEIGHT));
             let stored = self.read_hashes(level, (level_size - 1) / u64::from(TILE_WIDTH))?;
-            self.entry_tree.compare(level, stored.as_deref());
-            self.tile_tree.compare(level, stored.as_deref());
+            self.entry_tree.compare_with_stored_tile(level, stored.as_deref());
+            self.tile_tree.compare_with_stored_tile(level, stored.as_deref());
         }
         Ok(())
     }

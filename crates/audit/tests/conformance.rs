@@ -76,7 +76,7 @@ fn verifiers(key: &NoteKey) -> VerifierList {
 }
 
 #[test]
-fn signed_note_accepts_checkpoint_and_rejects_forgery() {
+fn third_party_verifier_accepts_checkpoint_and_rejects_forgery() {
     let log = TestLog::new(600);
     let note = Checkpoint::new(ORIGIN, 600, log.roots[600]).sign(&signer()).unwrap().to_string();
     let verifiers = verifiers(&signer().public_key());
@@ -91,7 +91,7 @@ fn signed_note_accepts_checkpoint_and_rejects_forgery() {
 }
 
 #[test]
-fn checkpoint_signed_by_signed_note_opens() {
+fn checkpoint_signed_by_third_party_library_is_accepted() {
     let seed = [1; 32];
     let typed_seed = [&[1_u8], seed.as_slice()].concat();
     let id = signer().public_key().to_string().split('+').nth(1).unwrap().to_owned();
@@ -113,7 +113,7 @@ fn base64(bytes: &[u8]) -> String {
 
 // Invariant (audit): Another implementation accepts our proofs and rejects a forged leaf.
 #[test]
-fn tlog_tiles_verifies_inclusion_and_rejects_forgery() {
+fn third_party_verifier_accepts_inclusion_proofs_and_rejects_forgery() {
     let log = TestLog::new(700);
     for (size, step) in [(1, 1), (2, 1), (255, 7), (256, 7), (257, 7), (600, 13), (700, 13)] {
         let root = to_tlog_hash(&log.roots[size as usize]);
@@ -131,7 +131,7 @@ fn tlog_tiles_verifies_inclusion_and_rejects_forgery() {
 }
 
 #[test]
-fn tlog_tiles_verifies_consistency_and_rejects_fork() {
+fn third_party_verifier_accepts_consistency_proofs_and_rejects_fork() {
     let log = TestLog::new(600);
     let sizes = [1, 2, 3, 255, 256, 257, 511, 600];
     for size in sizes {
@@ -163,7 +163,7 @@ impl TileReader for TileFiles {
 }
 
 #[test]
-fn tlog_tiles_authenticates_tiles_and_rejects_forgery() {
+fn third_party_verifier_accepts_hash_tiles_and_rejects_forgery() {
     let size = 65_600;
     let log = TestLog::new(size);
     let root = to_tlog_hash(&log.roots[size as usize]);
@@ -192,7 +192,7 @@ fn tlog_tiles_authenticates_tiles_and_rejects_forgery() {
 }
 
 #[test]
-fn tile_paths_match_tlog_tiles() {
+fn tile_paths_match_third_party_implementation() {
     for index in [0, 7, 999, 1_000, 1_234_067, 999_999_999] {
         for width in [1, 255, 256] {
             let their_path = tlog_tiles::Tile::new(8, 1, index, u32::from(width), false).path();

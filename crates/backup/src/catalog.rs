@@ -232,7 +232,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn search_needs_few_pages_despite_orphaned_files() {
+    fn finding_backups_needs_few_list_requests_despite_orphaned_files() {
         for last in [7, 506, 507, 508, 1_000, 100_000] {
             let stored = (7..=last)
                 .flat_map(|number| ["-data-0.age", MANIFEST_SUFFIX].map(|end| format!("c/eu/{number:010}{end}")));

@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn chain_spans_from_full_to_covering_backup() {
+    fn restore_chain_runs_from_full_backup_to_requested_time() {
         let folder = tempfile::tempdir().unwrap();
         let catalog = catalog_with_backups(folder.path(), 7, &[1, 5]);
         let chain = |at_ms| chain_numbers(&catalog, at_ms);
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn time_in_gap_after_restore_is_rejected() {
+    fn restore_time_in_gap_between_backups_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let catalog = catalog_with_backups(folder.path(), 2, &[1]);
         let last = catalog.manifest(2).unwrap();
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn unconfirmed_backups_cover_nothing_after_new_incarnation() {
+    fn restore_time_between_unconfirmed_backups_is_rejected_after_rollback() {
         let folder = tempfile::tempdir().unwrap();
         let catalog = catalog_with_backups(folder.path(), 2, &[1]);
         let append = |change: fn(Manifest) -> Manifest, number: u64| {
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn time_during_full_backup_needs_previous_chain() {
+    fn restore_to_time_during_full_backup_needs_previous_chain() {
         for continues in [true, false] {
             let folder = tempfile::tempdir().unwrap();
             let catalog = catalog_with_backups(folder.path(), 1, &[1]);
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn future_stamp_does_not_block_later_backups() {
+    fn record_with_future_timestamp_does_not_block_restore() {
         let folder = tempfile::tempdir().unwrap();
         let chain = catalog_with_backups(folder.path(), 2, &[1]).chain(Some(20)).unwrap();
         chain.ensure_no_later_stamp(20, 3_600_000).unwrap();
@@ -413,7 +413,7 @@ mod tests {
 
     // Invariant (backups): Damage blocks only the points in time that need the backup.
     #[test]
-    fn damage_blocks_only_dependent_points_in_time() {
+    fn damaged_backup_blocks_only_restores_that_need_it() {
         for damaged in 2..=9 {
             for content in [None, Some("")] {
                 let folder = tempfile::tempdir().unwrap();

@@ -177,7 +177,7 @@ pub(crate) mod tests {
     pub(crate) const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
 
     #[test]
-    fn key_parsing_tolerates_formatting_and_rejects_garbage() {
+    fn age_key_parser_tolerates_formatting_and_rejects_garbage() {
         let expected = SigningKey::from_seed(Secret::from_bytes([0x42; 32]).derive("holdfast backup zone 1"));
         for text in [format!("\u{feff}# created\r\n\r\n{IDENTITY} \r\n"), IDENTITY.to_lowercase()] {
             assert_eq!(Identities::parse(&text).unwrap().signing_key().verifying_key(), expected.verifying_key());
@@ -193,7 +193,7 @@ pub(crate) mod tests {
     // Invariant (backups): A handover opens the files of one restore and no others.
     #[test]
     #[allow(deprecated, reason = "backups use X25519 keys")]
-    fn handover_opens_only_files_that_zone_opened() {
+    fn key_handover_decrypts_only_files_opened_before_export() {
         let zone = Identities::parse(IDENTITY).unwrap();
         let node = age::x25519::Identity::generate();
         let for_node = Recipients::parse(&[node.to_public().to_string()]).unwrap();

@@ -106,7 +106,7 @@ mod tests {
 
     // Invariant (backups): One wrong clock expires no backup, and keeps none for good.
     #[test]
-    fn wrong_clock_neither_hastens_nor_prevents_expiry() {
+    fn wrong_clock_neither_hastens_nor_prevents_backup_expiry() {
         assert_eq!(first_retained_day(100..=105, 105), 102);
         assert_eq!(first_retained_day(100..=105, 500), 103, "the last backup's day has ended");
         assert_eq!(first_retained_day((100..=105).chain(500..=502), 502), 102, "ahead for three days");

@@ -56,7 +56,7 @@ mod tests {
 
     // Invariant (backups): A replaced key counts only for the backups from before its replacement.
     #[test]
-    fn key_is_valid_only_until_rotation() {
+    fn former_signing_key_verifies_only_backups_before_rotation() {
         let folder = tempfile::tempdir().unwrap();
         let first = catalog_with_backups(folder.path(), 2, &[1]);
         let public = |byte| signing_key(byte).verifying_key();

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn segment_round_trips_and_detects_tampering() {
+    fn backup_segment_round_trips_and_tampering_is_detected() {
         let folder = tempfile::tempdir().unwrap();
         let store = FolderStore::open(folder.path()).unwrap();
         let other = write_segment(&store, "other.age", 1);

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_appear_atomically_and_are_immutable() {
+    fn folder_store_commits_atomically_and_never_overwrites() {
         let folder = tempfile::tempdir().unwrap();
         let store = FolderStore::open(folder.path()).unwrap();
         assert_eq!(store.list("c/eu", "").unwrap(), ListPage::default());

@@ -101,7 +101,7 @@ mod tests {
     use keyring::Secret;
 
     #[test]
-    fn report_needs_zone_signature_and_matching_name() {
+    fn test_restore_report_needs_valid_signature_and_file_name() {
         let directory = tempfile::tempdir().unwrap();
         let store = FolderStore::open(directory.path()).unwrap();
         let [zone, other] = [1, 2].map(|byte| SigningKey::from_seed(Secret::from_bytes([byte; 32])));

@@ -33,7 +33,7 @@ pub enum BiaViolation {
     MissingTarget(ContinuityClass, Disruption),
     /// A class has a stricter target than a more urgent class.
     #[error("class {0} promises more for {1} than the class before it")]
-    ClassOrder(ContinuityClass, Disruption),
+    StricterThanPreviousClass(ContinuityClass, Disruption),
     /// Writes with remote durability have a larger RPO than others.
     #[error("rpo_remote for {0} is larger than rpo")]
     RemoteRpoTooLarge(Disruption),

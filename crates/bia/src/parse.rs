@@ -146,7 +146,7 @@ fn parse_classes(
             .and_then(|previous_class| targets.get(&(previous_class, disruption)))
             .is_some_and(|previous| !is_as_strict(previous, target))
         {
-            violations.push((offsets[&class], BiaViolation::ClassOrder(class, disruption)));
+            violations.push((offsets[&class], BiaViolation::StricterThanPreviousClass(class, disruption)));
         }
     }
     (names, targets)

@@ -10,7 +10,7 @@ fn target(rto_ms: u64, rpo_ms: u64, rpo_remote_ms: u64) -> RecoveryTarget {
 }
 
 #[test]
-fn shipped_analysis_parses_with_expected_targets() {
+fn shipped_impact_analysis_has_expected_recovery_targets() {
     let bia = Bia::parse(CLUSTER_BIA).unwrap_or_else(|error| panic!("cluster/bia.toml: {error}"));
     assert!(bia.assets().len() >= 10);
     let class = |number| ContinuityClass::new(number).unwrap();
@@ -35,7 +35,7 @@ fn assert_rejected(from: &str, to: &str, is_expected: impl Fn(&BiaViolation) -> 
 }
 
 #[test]
-fn parse_reports_violation_with_line() {
+fn impact_analysis_parser_reports_violation_with_line_number() {
     assert_rejected("number = 3", "number = 4", |violation| matches!(violation, BiaViolation::Syntax(_)));
     assert_rejected("number = 3", "number = 2", |violation| *violation == BiaViolation::InvalidClassSet);
     assert_rejected("\"60 s\"", "\"60 weeks\"", |violation| matches!(violation, BiaViolation::InvalidDuration(_)));
@@ -69,13 +69,13 @@ fn parse_reports_violation_with_line() {
 }
 
 #[test]
-fn parse_enforces_rules_across_classes() {
+fn impact_analysis_parser_enforces_continuity_class_rules() {
     let violation_after_edit =
         |from: &str, to: &str| Bia::parse(&CLUSTER_BIA.replacen(from, to, 1)).unwrap_err().violation;
     let class = |number| ContinuityClass::new(number).unwrap();
     assert_eq!(
         violation_after_edit("process_kill = { rto = \"60 s\"", "process_kill = { rto = \"9 s\""),
-        BiaViolation::ClassOrder(class(3), Disruption::ProcessKill)
+        BiaViolation::StricterThanPreviousClass(class(3), Disruption::ProcessKill)
     );
     let line = CLUSTER_BIA.lines().find(|line| line.starts_with("gray")).unwrap();
     assert_eq!(violation_after_edit(line, ""), BiaViolation::MissingTarget(class(0), Disruption::Gray));
@@ -90,7 +90,7 @@ fn parse_enforces_rules_across_classes() {
 }
 
 #[test]
-fn oversized_file_is_rejected() {
+fn oversized_impact_analysis_file_is_rejected() {
     assert_eq!(Bia::parse(&"#".repeat(TEXT_SIZE_BYTES_MAX + 1)).unwrap_err().violation, BiaViolation::TooLarge);
 }
 
@@ -103,7 +103,7 @@ fn lint_errors(edits: &[(&str, &str)]) -> Vec<(String, BiaViolation)> {
 }
 
 #[test]
-fn old_format_parses_but_fails_lint() {
+fn old_impact_analysis_format_parses_but_fails_lint() {
     let classes_and_assets =
         &CLUSTER_BIA[CLUSTER_BIA.find("[[class]]").unwrap()..CLUSTER_BIA.find("[[zone]]").unwrap()];
     let lines: Vec<&str> = classes_and_assets.lines().filter(|line| !line.starts_with("covers")).collect();
@@ -121,7 +121,7 @@ fn old_format_parses_but_fails_lint() {
 }
 
 #[test]
-fn lint_reports_all_violations_with_lines() {
+fn impact_analysis_lint_reports_all_violations_with_line_numbers() {
     assert_eq!(lint_errors(&[]), []);
     let actual = lint_errors(&[
         ("percent = 95", "percent = 0"),
@@ -141,7 +141,7 @@ fn lint_reports_all_violations_with_lines() {
 }
 
 #[test]
-fn link_flow_requires_protected_zone() {
+fn flow_between_nodes_must_stay_in_protected_zone() {
     let actual = lint_errors(&[("from = \"protected\"", "from = \"management\"")]);
     assert_eq!(
         actual,
@@ -150,7 +150,7 @@ fn link_flow_requires_protected_zone() {
 }
 
 #[test]
-fn diff_reports_both_directions() {
+fn impact_analysis_diff_reports_missing_and_uncovered_resources() {
     let listener = |service: &str, port: &str| {
         ("eu-1".to_owned(), Listener { service: service.into(), port: port.to_owned().try_into().unwrap() })
     };
@@ -182,7 +182,7 @@ fn diff_reports_both_directions() {
 }
 
 #[test]
-fn firewall_accepts_only_existing_flows() {
+fn generated_firewall_rules_allow_only_existing_flows() {
     let mut text = "name = 'a'\nenvironment = 'qa'\n[[regions]]\nid = 1\nname = 'eu'\n".to_owned();
     for (id, host) in [(1, "10.1.0.1"), (2, "[2001:db8::2]"), (3, "n3.example")] {
         text += &format!("[[regions.nodes]]\nid = {id}\nname = 'n{id}'\nlink = '{host}:{id}0'\n");
@@ -215,7 +215,7 @@ fn firewall_accepts_only_existing_flows() {
 
 proptest! {
     #[test]
-    fn damaged_files_never_panic(offset in any::<usize>(), replacement in ".{0,3}", length in 0_usize..20) {
+    fn impact_analysis_lint_never_panics_on_damaged_file(offset in any::<usize>(), replacement in ".{0,3}", length in 0_usize..20) {
         let char_boundary = |mut offset: usize| { while !CLUSTER_BIA.is_char_boundary(offset) { offset -= 1; } offset };
         let start = char_boundary(offset % CLUSTER_BIA.len());
         let end = char_boundary((start + length).min(CLUSTER_BIA.len())).max(start);
@@ -226,7 +226,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_text_never_panics(text in "(.|\n){0,200}") {
+    fn impact_analysis_parser_never_panics(text in "(.|\n){0,200}") {
         let _ = Bia::parse(&text);
     }
 }

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn blobs_round_trip_and_truncation_fails() {
+    fn encrypted_blobs_round_trip_and_truncation_is_detected() {
         let secret = Secret::from_bytes([7; 32]);
         let key = ChunkKey::new(&secret);
         for size in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 4 * CHUNK_BYTES, 9 * CHUNK_BYTES + 5] {

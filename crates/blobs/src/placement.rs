@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_balanced_and_drain_moves_minimum() {
+    fn blob_placement_is_balanced_and_draining_preserves_node_order() {
         let before = topology_with_nodes(5);
         let drained = NodeId::new(2);
         let mut after = before.clone();
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn placement_prefers_distinct_racks_and_active_nodes() {
+    fn blob_placement_prefers_distinct_racks_and_active_nodes() {
         let mut topology = topology_with_nodes(5);
         for (member, rack) in topology.members.values_mut().zip(["a", "a", "a", "b", "c"]) {
             member.rack = Some(rack.into());
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn holders_exclude_joining_and_leaving_nodes() {
+    fn blob_placement_excludes_joining_and_leaving_nodes() {
         for (state, count) in [(NodeState::Joining, 1), (NodeState::Leaving, 1), (NodeState::Draining, 2)] {
             let mut topology = topology_with_nodes(3);
             topology.members.get_mut(&NodeId::new(2)).unwrap().state = state;
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn placement_is_stable_across_releases() {
+    fn blob_placement_is_stable_across_releases() {
         let topology = topology_with_nodes(5);
         let placements = [0, 1, 255].map(|slot| holders(&topology, EU, slot));
         assert_eq!(placements, [[4, 5, 2], [3, 5, 4], [2, 1, 5]].map(|nodes| nodes.map(NodeId::new).to_vec()));

@@ -270,7 +270,7 @@ pub async fn sign(client: &Client, id: u64, act: AccessDecision, confirmation: &
 /// Prints the grants, the direct roles and the service accounts that are due for review.
 async fn list_reviews(remote: &Remote, client: &Client) -> Result<()> {
     let mut due = client.get(&format!("{REQUESTS}?of=review")).await?;
-    let grants = format_requests(due.read()?);
+    let grants = format_requests(due.parse()?);
     // Callers who may not list users get an empty list: they review grants only.
     let response = client.get(USERS).await.unwrap_or_else(|_| Response(json!({"people": []})));
     let quarter_ago_ms = now_ms().saturating_sub(identity::access::REVIEW_INTERVAL_MS);
@@ -294,7 +294,7 @@ fn select_due<T: DeserializeOwned>(
     due: &mut Response,
 ) -> Result<Vec<T>> {
     let items = Response(response.0[member].clone());
-    let pairs = items.read::<Vec<T>>()?.into_iter().zip(items.0.as_array().into_iter().flatten());
+    let pairs = items.parse::<Vec<T>>()?.into_iter().zip(items.0.as_array().into_iter().flatten());
     let (typed, raw): (Vec<T>, Vec<&Value>) = pairs.filter(|(item, _)| is_due(item)).unzip();
     due.0[member] = json!(raw);
     Ok(typed)
@@ -361,18 +361,19 @@ fn describe(access: AccessGrantView) -> String {
         None => granted.role.clone(),
         Some(tables) => format!("{}({})", granted.role, tables.join(" ")),
     };
-    let head = [
+    let summary = [
         format!("Request {id}: {person} ({login}) to {group} for {purpose}, until {}", format_time(access.until_ms)),
         format!("  roles   {}", comma_list(access.roles.iter().map(role))),
         format!("  reason  {why}"),
         format!("  stage   {stage}"),
         format!("  hash    {hash}"),
     ];
-    let head = show::join_lines(head.into_iter().chain(access.warnings.iter().map(|text| format!("  warning {text}"))));
+    let summary =
+        show::join_lines(summary.into_iter().chain(access.warnings.iter().map(|text| format!("  warning {text}"))));
     let row = |step: &AccessStep| {
         cells![format_time(step.at_ms), step.act, step.by.as_deref().unwrap_or("the system"), step.position, step.why]
     };
-    format!("{head}\n{}", show::table(["time", "action", "by", "as", "reason"], access.steps.iter().map(row)))
+    format!("{summary}\n{}", show::table(["time", "action", "by", "as", "reason"], access.steps.iter().map(row)))
 }
 
 #[cfg(test)]
@@ -380,7 +381,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_and_list_show_warnings() {
+    fn access_request_details_and_list_show_warnings() {
         let access: AccessGrantView =
             crate::sample::from_partial(json!({"id": 12, "warnings": ["nobody can take the next step"]}));
         assert!(describe(access.clone()).contains("\n  warning nobody can take the next step\n"));

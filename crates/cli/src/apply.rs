@@ -72,7 +72,7 @@ impl ApplyArgs {
     pub async fn run(self) -> Result<()> {
         let file = ApplyFile::read(&self.file)?;
         let client = &self.remote.connect().await?;
-        let ApplyPlan { steps, notes, creates_tenant: is_new } = self.compute_plan(client, &file).await?;
+        let ApplyPlan { steps, notes, creates_tenant } = self.compute_plan(client, &file).await?;
         let lines: Vec<&String> = steps.iter().flat_map(|step| &step.lines).collect();
         if self.plan || steps.is_empty() {
             let no_changes = steps.is_empty().then(|| "Nothing to change.".to_owned());
@@ -89,7 +89,7 @@ impl ApplyArgs {
             ensure!(is_same, "nothing was changed: somebody has made changes meanwhile, so run this again");
         }
         let mut completed = Vec::new();
-        let result = execute_steps(client, &file, (&steps, is_new), &mut completed).await;
+        let result = execute_steps(client, &file, (&steps, creates_tenant), &mut completed).await;
         // Initial passwords are shown only once, so print them even if a later step has failed.
         let accounts: Vec<&Value> = completed.iter().filter(|account| account["password"].is_string()).collect();
         let row = |account: &&Value| {
@@ -136,7 +136,7 @@ impl ApplyArgs {
 async fn execute_steps(
     client: &Client,
     file: &ApplyFile,
-    (steps, is_new): (&[ApplyStep], bool),
+    (steps, creates_tenant): (&[ApplyStep], bool),
     completed: &mut Vec<Value>,
 ) -> Result<()> {
     let propose = async |steps: &[ApplyStep], always| {
@@ -145,11 +145,14 @@ async fn execute_steps(
             steps: steps.iter().map(|step| step.request.clone()).collect(),
             always,
         };
-        anyhow::Ok(client.post(PLANS, &plan).await?.read::<ApprovedPlan>()?.proposal)
+        anyhow::Ok(client.post(PLANS, &plan).await?.parse::<ApprovedPlan>()?.proposal)
     };
     // Only the escalation policy has a precondition, and an analyst applies it without an approval.
-    let mut proposal =
-        if is_new || steps.iter().all(|step| step.condition.is_some()) { None } else { propose(steps, false).await? };
+    let mut proposal = if creates_tenant || steps.iter().all(|step| step.precondition.is_some()) {
+        None
+    } else {
+        propose(steps, false).await?
+    };
     while let Some(step) = steps.get(completed.len()) {
         match send_step(client, step, proposal).await {
             Ok(Response(body)) => completed.push(json!({"login": body["login"], "password": step.request.body["password"], "totp_uri": body["totp_uri"]})),
@@ -172,7 +175,7 @@ async fn execute_steps(
 async fn send_step(client: &Client, step: &ApplyStep, proposal: Option<u64>) -> Result<Response> {
     let PlanStep { method, path, body } = &step.request;
     let headers =
-        proposal.map(|id| (api::plan::PROPOSAL_HEADER, id.to_string())).into_iter().chain(step.condition.clone());
+        proposal.map(|id| (api::plan::PROPOSAL_HEADER, id.to_string())).into_iter().chain(step.precondition.clone());
     client
         .send(method.parse()?, path, |request| {
             headers.fold(if body.is_null() { request } else { request.json(body) }, |request, (name, value)| {

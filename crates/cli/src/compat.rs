@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn released_commands_accept_all_their_flags() {
+    fn old_release_commands_still_accept_all_their_flags() {
         let is_known = |words: &str| {
             let kind = parse_words(words).err().map(|error| error.kind());
             !matches!(kind, Some(ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand))
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn released_arguments_keep_their_meaning() {
+    fn old_command_lines_translate_to_equivalent_current_ones() {
         for (old, new) in [
             ("programs create p --role soc", "service-accounts create --tenant platform p --role soc"),
             ("programs create p --tenant=a --role soc", "service-accounts create --tenant a p --role soc"),
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn released_spellings_never_prompt_and_are_documented() {
+    fn old_command_spellings_never_prompt_and_are_documented() {
         let page = std::fs::read_to_string("../../docs/reference/command-line.md").unwrap();
         for (old, _) in SPELLINGS {
             assert!(page.contains(&format!("`{}", old.trim_end_matches(" *"))), "{old}");

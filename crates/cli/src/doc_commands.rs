@@ -85,7 +85,7 @@ fn rejected_commands(page: &str) -> Vec<String> {
 }
 
 #[test]
-fn commands_in_all_pages_parse() {
+fn all_holdfast_commands_in_documentation_are_valid() {
     let mut paths = Vec::new();
     collect_pages(Path::new("../.."), &mut paths);
     assert!(paths.iter().any(|path| path.starts_with("../../cluster/rules")) && paths.len() > 50, "{paths:?}");
@@ -100,7 +100,7 @@ fn commands_in_all_pages_parse() {
 }
 
 #[test]
-fn invalid_commands_are_detected() {
+fn documentation_check_detects_invalid_commands() {
     for invalid in [
         "Run `holdfast incidents mutes`.",
         "```sh\nX=$(holdfast users list \\\n  --colour) # a comment\n```",

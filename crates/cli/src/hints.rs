@@ -79,7 +79,7 @@ mod tests {
     use crate::command::tests::{parse_words, parser};
 
     #[test]
-    fn hints_name_existing_commands_and_shadow_none() {
+    fn command_hints_suggest_existing_commands_and_shadow_none() {
         assert!(parse_words("whoami --json").is_ok());
         assert_eq!(parse_words("version").unwrap_err().kind(), ErrorKind::DisplayVersion);
         for (words, commands) in HINTS {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn common_mistakes_get_advice() {
+    fn common_command_line_mistakes_get_advice() {
         for (line, advice) in [
             ("records list acme/calls", "holdfast records find"),
             ("recordings get acme/recordings a.wav", "holdfast s3-credentials"),

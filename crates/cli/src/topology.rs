@@ -207,7 +207,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Nodes => fetch_topology(&client).await?,
         Command::Adopt { confirmation } => {
-            if fetch_topology(&client).await?.read::<TopologyView>()?.epoch == 0 {
+            if fetch_topology(&client).await?.parse::<TopologyView>()?.epoch == 0 {
                 confirmation.require("Adopt the cluster? This cannot be undone.")?;
             }
             client.post_empty("/v1/topology/adoption").await?
@@ -222,10 +222,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Cancel { confirmation } => {
             let running =
-                fetch_topology(&client).await?.read::<TopologyView>()?.running.context("no change is running")?;
+                fetch_topology(&client).await?.parse::<TopologyView>()?.running.context("no change is running")?;
             confirmation.require(&show::sanitise(&format!("Cancel change {} ({})?", running.id, running.title)))?;
             let response = client.post("/v1/topology/cancellation", &TopologyCancellation { id: running.id }).await?;
-            let ended: TopologyView = response.read()?;
+            let ended: TopologyView = response.parse()?;
             if ended.finished.iter().any(|finished| finished.id == running.id && !finished.cancelled) {
                 progress::print_status(
                     remote,

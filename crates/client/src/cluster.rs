@@ -221,9 +221,9 @@ impl Cluster {
         loop {
             let mut are_all_untrusted = true;
             let mut tried = Vec::new();
-            let mut chosen = preferred.clone().and_then(|node| Some((self.nodes.region_of(&node)?, node)));
+            let mut preferred_node = preferred.clone().and_then(|node| Some((self.nodes.region_of(&node)?, node)));
             // The order is read anew each time, because an answer may lead to other nodes.
-            while let Some((region, node)) = chosen.take().or_else(|| self.nodes.next_untried(&tried)) {
+            while let Some((region, node)) = preferred_node.take().or_else(|| self.nodes.next_untried(&tried)) {
                 tried.push((region, node.clone()));
                 if Instant::now() >= deadline {
                     continue;
@@ -402,7 +402,7 @@ mod tests {
     use bytes::Bytes;
     use http::HeaderMap;
 
-    fn problem_answer(status: u16, kind: &str) -> Result<Answer, Failure> {
+    fn problem_response(status: u16, kind: &str) -> Result<Answer, Failure> {
         let body = Bytes::from(json!({"type": format!("https://holdfast.dev/problems/{kind}")}).to_string());
         Ok(Answer { status: StatusCode::from_u16(status).unwrap(), headers: HeaderMap::new(), body })
     }
@@ -419,12 +419,12 @@ mod tests {
     }
 
     #[test]
-    fn uncertain_write_retries_only_keyed_in_region() {
+    fn write_with_unknown_outcome_is_retried_only_if_idempotent() {
         let record = Request::new(Method::PATCH, "/v1/tenants/a/tables/t/records/k").with_idempotency_key();
         let comment = Request::new(Method::POST, "/v1/incidents/7/comments").with_idempotency_key();
         let lost = || Err(Failure::Lost("reset".into()));
         for uncertain in
-            [lost(), problem_answer(503, "timeout"), problem_answer(500, "internal"), problem_answer(504, "")]
+            [lost(), problem_response(503, "timeout"), problem_response(500, "internal"), problem_response(504, "")]
         {
             assert_eq!(pinned_region_after(&record, uncertain.clone()).unwrap(), Some(1), "{uncertain:?}");
             assert!(
@@ -435,9 +435,9 @@ mod tests {
         }
         for harmless in [
             connection_refused(),
-            problem_answer(503, "no-quorum"),
-            problem_answer(429, "too-many-requests"),
-            problem_answer(425, "behind"),
+            problem_response(503, "no-quorum"),
+            problem_response(429, "too-many-requests"),
+            problem_response(425, "behind"),
         ] {
             assert_eq!(pinned_region_after(&record, harmless.clone()).unwrap(), None, "{harmless:?}");
             assert_eq!(pinned_region_after(&comment, harmless.clone()).unwrap(), None, "{harmless:?}");
@@ -445,15 +445,16 @@ mod tests {
     }
 
     #[test]
-    fn approval_required_is_not_retried() {
+    fn client_does_not_retry_approval_required_error() {
         let request = Request::new(Method::POST, "/v1/programs").with_idempotency_key();
-        let next = RetryState::default().record_attempt(&request, 0, "node", problem_answer(403, "approval-required"));
+        let next =
+            RetryState::default().record_attempt(&request, 0, "node", problem_response(403, "approval-required"));
         let Ok(NextStep::Done(refusal)) = next else { panic!("the request was retried") };
         assert_eq!(refusal.error_for_status().unwrap_err().kind(), Some(Kind::ApprovalRequired));
     }
 
     #[test]
-    fn final_error_distinguishes_unknown_outcome() {
+    fn exhausted_retries_distinguish_unknown_outcome_from_definite_failure() {
         let record = Request::new(Method::PUT, "/v1/tenants/a/tables/t/records/k").with_idempotency_key();
         let final_result = |results: Vec<Result<Answer, Failure>>| {
             let mut state = RetryState::default();
@@ -464,11 +465,11 @@ mod tests {
         };
         assert!(matches!(final_result(vec![connection_refused()]), Err(Error::Unavailable(_))));
         assert_eq!(
-            final_result(vec![problem_answer(503, "no-quorum"), connection_refused()]).unwrap_err().kind(),
+            final_result(vec![problem_response(503, "no-quorum"), connection_refused()]).unwrap_err().kind(),
             Some(Kind::NoQuorum)
         );
         assert!(matches!(
-            final_result(vec![problem_answer(503, "timeout"), connection_refused()]),
+            final_result(vec![problem_response(503, "timeout"), connection_refused()]),
             Err(Error::OutcomeUnknown(_))
         ));
     }

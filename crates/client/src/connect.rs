@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_parsed_by_region() {
+    fn node_address_list_is_parsed_into_regions() {
         let parsed = parse_addresses(" https://a:1/,https://b  https://[::1]:7 ").unwrap();
         assert_eq!(parsed, [vec!["https://a:1", "https://b"], vec!["https://[::1]:7"]]);
         for invalid in ["", "eu-1:7401", "http://a", "https://a,b"] {

@@ -74,6 +74,6 @@ impl Connections {
         if nodes.apply_list(region, &list) {
             self.set_authorities(&list.authorities, nodes.has_epoch_regressed());
         }
-        is_forbidden && list.is_elsewhere()
+        is_forbidden && list.is_tenant_in_other_region()
     }
 }

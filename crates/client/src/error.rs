@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn any_error_body_yields_displayable_problem() {
+    fn any_error_response_body_parses_into_displayable_problem() {
         let invalid = r#"{"type":"https://holdfast.dev/problems/invalid","title":"Unprocessable Entity","status":422,
             "detail":"the request is not valid","violations":[{"at":"limit","message":"1 to 500"}]}"#;
         let problem = parse_problem(422, invalid);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn every_openapi_problem_has_kind() {
+    fn client_knows_every_problem_kind_in_openapi_document() {
         let document = std::fs::read_to_string("../api/openapi.json").unwrap();
         let document: serde_json::Value = serde_json::from_str(&document).unwrap();
         let responses = document["components"]["responses"].as_object().unwrap();

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn non_finite_numbers_are_rejected() {
+    fn client_json_conversion_rejects_nan_and_infinity() {
         for number in [1.5, f32::NAN, f32::NEG_INFINITY] {
             let converted = [
                 convert("a", number),

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn slow_lookup_falls_back_to_cached_result() {
+    async fn slow_dns_lookup_falls_back_to_cached_addresses() {
         static BARRIER: std::sync::Barrier = std::sync::Barrier::new(2);
         let resolver = CachingResolver(|_| {
             BARRIER.wait();

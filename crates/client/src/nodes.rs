@@ -23,7 +23,7 @@ pub(crate) struct NodeList {
 
 impl NodeList {
     /// Returns whether the tenant is served, but not by the region that has answered.
-    pub(crate) fn is_elsewhere(&self) -> bool {
+    pub(crate) fn is_tenant_in_other_region(&self) -> bool {
         !self.nodes.is_empty() && self.nodes.iter().all(|node| node.region != self.region)
     }
 }
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn known_leader_is_preferred_until_it_fails() {
+    fn client_prefers_known_leader_until_it_fails() {
         let nodes = NodePool::new(vec![vec!["https://a".into(), "https://b".into()]]);
         let order_after = |leader, tried: &[_]| {
             nodes.record_success(0, "https://a", Some(leader), tried);
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn discovery_updates_nodes_and_keeps_load_balancer() {
+    fn node_discovery_updates_pool_and_keeps_load_balancer_address() {
         let nodes = NodePool::new(vec![vec!["https://balancer".into()]]);
         assert!(nodes.apply_list(0, &node_list(2, &[("eu", "a"), ("eu", "b"), ("us", "c")])));
         assert_eq!(try_order(&nodes), "0balancer 0a 0b 1c");

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn position_never_goes_back() {
+    fn client_position_never_moves_backwards_when_merging_tokens() {
         let steps = std::fs::read("../api/tests/positions.json").unwrap();
         let mut seen = String::new();
         for step in serde_json::from_slice::<Vec<BTreeMap<String, String>>>(&steps).unwrap() {
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_tokens_never_panic() {
+    fn position_token_parser_never_panics_on_malformed_input() {
         for (byte, count) in (0..=255).flat_map(|byte| (0..64).map(move |count| (byte, count))) {
             parse_vector(&URL_SAFE_NO_PAD.encode([vec![1, 0, 0, 0, 0, byte % 32], vec![byte; count]].concat()));
         }

@@ -169,13 +169,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn query_values_are_percent_encoded() {
+    fn request_query_values_are_percent_encoded() {
         let request = Request::get("/v1/x").query("filter", "a = \"ü&\"").query("limit", 5);
         assert_eq!(request.path, "/v1/x?filter=a%20%3D%20%22%C3%BC%26%22&limit=5");
     }
 
     #[test]
-    fn idempotency_keys_match_openapi_routes() {
+    fn client_sends_idempotency_key_exactly_where_openapi_declares_it() {
         let document = std::fs::read_to_string("../api/openapi.json").unwrap();
         let document: serde_json::Value = serde_json::from_str(&document).unwrap();
         let mut keyed_count = 0;

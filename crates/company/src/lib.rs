@@ -63,7 +63,7 @@ mod tests {
     const START_S: u64 = 20_000 * DAY_S;
 
     #[test]
-    fn activity_depends_on_seed_not_on_span_boundaries() {
+    fn generated_activity_depends_on_seed_not_on_span_boundaries() {
         let cut_s = START_S + DAY_S + 40_000;
         let end_s = START_S + 3 * DAY_S;
         let full_span = COMPANY.activity(START_S..end_s);
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn only_current_staff_log_in_and_take_calls() {
+    fn generated_logins_and_calls_involve_only_current_staff() {
         let names = |at_s| BTreeSet::from_iter(COMPANY.staff(at_s).into_iter().map(|agent| agent.name));
         let mut staff = names(START_S - 1);
         let mut left = BTreeSet::new();

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_merges_into_next_append() {
+    async fn commit_notification_is_merged_into_next_append() {
         let sent = collect_merged(vec![request(5, 2, 4), request(7, 0, 7), request(7, 3, 7), request(10, 0, 10)]).await;
         assert_eq!(sent, [(0, 2, Some(log_id(4))), (1, 3, Some(log_id(7))), (0, 0, Some(log_id(10)))]);
     }
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lone_commit_is_sent_after_linger() {
+    async fn commit_notification_without_following_entries_is_sent_after_delay() {
         let (sender, receiver) = mpsc::unbounded();
         sender.unbounded_send(request(7, 0, 7)).expect("the receiver is open");
         let mut appends = Box::pin(merge_appends(receiver, watch::channel(0).1));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn awaited_commit_is_sent_immediately() {
+    async fn commit_awaited_by_follower_read_is_sent_immediately() {
         let commits = CommitNotifier::default();
         let (sender, receiver) = mpsc::unbounded();
         let mut appends = Box::pin(merge_appends(receiver, commits.subscribe(NodeId::new(2))));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_appends_share_success_but_fail_once() {
+    fn merged_appends_report_every_success_but_only_one_failure() {
         let success: Result<StreamAppendResult<TypeConfig>, &str> = Ok(Ok(Some(log_id(10))));
         assert_eq!(expand_results(1, Some(log_id(7)), success).len(), 2);
         assert_eq!(expand_results(1, Some(log_id(7)), Err("lost")), [Err("lost")]);

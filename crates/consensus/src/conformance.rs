@@ -22,6 +22,6 @@ impl StoreBuilder<TypeConfig, LogStore, MachineAdapter, MemoryEngine> for Memory
 }
 
 #[tokio::test]
-async fn log_and_machine_pass_openraft_suite() {
+async fn log_store_and_state_machine_pass_openraft_conformance_suite() {
     Suite::test_all(MemoryStoreBuilder).await.expect("the suite passes");
 }

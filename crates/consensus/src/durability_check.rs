@@ -45,7 +45,7 @@ mod tests {
     use storage::{Engine, LogWrite, MemoryEngine};
 
     #[test]
-    fn ack_is_premature_until_write_is_synced() {
+    fn durability_check_detects_raft_ack_sent_before_sync() {
         let engine = MemoryEngine::new();
         let group = GroupId::new(1);
         let vote = Vote::new_committed(2, 7);

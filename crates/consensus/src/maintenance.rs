@@ -186,9 +186,9 @@ pub(crate) async fn run_maintenance(
         // The entries `first_uncovered..next` are applied, but no finished or requested checkpoint covers them. The
         // byte threshold applies only if there are such entries.
         let next = last_applied.map_or(0, |applied| applied + 1);
-        let base = snapshot.max(requested_index).map_or(0, |covered| covered + 1);
-        let is_due = next.saturating_sub(base) > options.checkpoint_entries
-            || (next > base && store.appended_bytes() > options.checkpoint_bytes);
+        let first_uncovered = snapshot.max(requested_index).map_or(0, |covered| covered + 1);
+        let is_due = next.saturating_sub(first_uncovered) > options.checkpoint_entries
+            || (next > first_uncovered && store.appended_bytes() > options.checkpoint_bytes);
         if is_due {
             checkpoints.spawn(maintenance.checkpoint());
             requested_index = last_applied;

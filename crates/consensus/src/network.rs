@@ -377,8 +377,8 @@ impl PeerClient {
         let unreachable = |error: LinkError| StreamingError::from(Unreachable::new(&error));
         let mut stream = self.link.open_stream(self.target_node(), Service::Snapshot).await.map_err(unreachable)?;
         self.send_frame(&mut *stream, codec::encode(&offer)).await?;
-        let wanted = match self.receive_reply(&mut *stream).await? {
-            SnapshotReply::Want(wanted) => wanted,
+        let requested_files = match self.receive_reply(&mut *stream).await? {
+            SnapshotReply::Want(requested_files) => requested_files,
             SnapshotReply::Done(vote) => return Ok(vote),
             SnapshotReply::Working => return Err(self.idle_timeout_error()),
             SnapshotReply::AwaitingSender(sender) => {
@@ -387,10 +387,10 @@ impl PeerClient {
             }
         };
         self.snapshot_sends.awaited_sender.send_if_modified(|awaited| awaited.take().is_some());
-        let reused = (0..).zip(&offer.files).filter(|(file, _)| !wanted.contains(file));
+        let reused = (0..).zip(&offer.files).filter(|(file, _)| !requested_files.contains(file));
         let mut completed_bytes: u64 = reused.map(|(_, meta)| meta.size_bytes).sum();
         self.snapshot_sends.delivered_bytes.store(completed_bytes, Ordering::Relaxed);
-        for file in wanted {
+        for file in requested_files {
             let Some(meta) = offer.files.get(file as usize) else {
                 return Err(NetworkError::from_string("the receiver wants a file that was not offered").into());
             };
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn sender_waits_while_receiver_sends_keep_alives() {
+    async fn snapshot_sender_waits_while_receiver_sends_keep_alives() {
         let hashing = 10 * SNAPSHOT_IDLE_TIMEOUT;
         let installing = 30 * SNAPSHOT_IDLE_TIMEOUT;
         assert_eq!(

@@ -24,10 +24,10 @@ use tokio::time::Instant;
 use transport::{Link, LinkError, Service};
 
 /// Maximum number of reads queued for the next request. At the bound, further ones wait for room.
-const WAITING_MAX: usize = 4_096;
+const QUEUED_READS_MAX: usize = 4_096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The share of a follower's lease that the leader relies on, in case clocks run at different speeds.
-const COUNTED_PERCENT: u64 = 80;
+const TRUSTED_LEASE_PERCENT: u64 = 80;
 
 /// The lease of this node as the leader.
 pub(crate) struct LeaderLease {
@@ -51,7 +51,7 @@ impl LeaderLease {
 
     /// Records the lease that a follower granted in its response to an append. It counts from when the append was sent.
     pub fn record_grant(&self, follower: u64, term: u64, sent_at: Instant, lease_ms: u64) {
-        let counted = Duration::from_millis(lease_ms.saturating_mul(COUNTED_PERCENT) / 100);
+        let counted = Duration::from_millis(lease_ms.saturating_mul(TRUSTED_LEASE_PERCENT) / 100);
         let grant = (term, sent_at + counted.min(self.duration_max));
         self.grants.lock().entry(follower).and_modify(|current| *current = grant.max(*current)).or_insert(grant);
     }
@@ -110,7 +110,7 @@ impl ReadIndexClient {
         link: Arc<dyn Link>,
         leader: impl Fn() -> Option<NodeId> + Send + 'static,
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
-        let (waiting, mut queue) = mpsc::channel::<oneshot::Sender<Option<u64>>>(WAITING_MAX);
+        let (waiting, mut queue) = mpsc::channel::<oneshot::Sender<Option<u64>>>(QUEUED_READS_MAX);
         let client = Self { waiting, group, link: Arc::clone(&link) };
         let task = async move {
             while let Some(first) = queue.recv().await {

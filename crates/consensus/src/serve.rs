@@ -139,9 +139,9 @@ fn is_valid_request(body: &RequestBody, peer: &Peer) -> bool {
             // openraft relies on consecutive entries without checking them.
             let mut expected = request.prev_log_id.map_or(0, |previous| previous.index() + 1);
             let consecutive = request.entries.iter().all(|entry| {
-                let fits = entry.log_id.index() == expected;
+                let is_expected = entry.log_id.index() == expected;
                 expected += 1;
-                fits
+                is_expected
             });
             if !consecutive || !request.vote.is_committed() {
                 return false;
@@ -257,7 +257,7 @@ async fn receive_files(
     };
     block_in_place(|| resumed.installer.retain(&offer.files)).map_err(disk_error)?;
     let PartialSnapshot { installer, last_received_at, contested_at, .. } = partial.insert(resumed);
-    let mut wanted = Vec::new();
+    let mut requested_files = Vec::new();
     let mut last_sent = Instant::now();
     for (index, file) in offer.files.iter().enumerate() {
         // Hashing files that already exist here may take long.
@@ -268,24 +268,24 @@ async fn receive_files(
         if !block_in_place(|| installer.try_reuse(file)).map_err(disk_error)? {
             // Creates empty files too, because no chunk will follow for them.
             block_in_place(|| installer.append(&file.name, &[])).map_err(disk_error)?;
-            wanted.push(u32::try_from(index).map_err(|_| "too many files")?);
+            requested_files.push(u32::try_from(index).map_err(|_| "too many files")?);
         }
     }
-    send_reply(stream, &SnapshotReply::Want(wanted.clone())).await?;
-    for index in wanted {
+    send_reply(stream, &SnapshotReply::Want(requested_files.clone())).await?;
+    for index in requested_files {
         let file = &offer.files[index as usize];
-        let mut missing = file.size_bytes;
-        while missing > 0 {
+        let mut remaining_bytes = file.size_bytes;
+        while remaining_bytes > 0 {
             let frame = tokio::time::timeout(SNAPSHOT_IDLE_TIMEOUT, stream.receive()).await;
             let frame = frame.map_err(|_| "the sender timed out")?.map_err(|_| "the link failed")?;
             let chunk: FileChunk =
                 codec::decode(&frame.ok_or("the sender stopped")?).map_err(|_| "malformed file chunk")?;
             let length = chunk.bytes.len() as u64;
-            if chunk.file != index || length == 0 || length > missing {
+            if chunk.file != index || length == 0 || length > remaining_bytes {
                 return Err("unexpected file chunk");
             }
             block_in_place(|| installer.append(&file.name, &chunk.bytes)).map_err(disk_error)?;
-            missing -= length;
+            remaining_bytes -= length;
             *last_received_at = Instant::now();
             *contested_at = None;
         }

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_list_rejects_paths_duplicates_and_overflow() {
+    fn snapshot_file_list_rejects_paths_duplicates_and_size_overflow() {
         let file = |name: &str, size_bytes| FileMeta { name: name.to_owned(), size_bytes, digest: [0; 32] };
         let check = |files: &[FileMeta], expected| assert_eq!(is_valid_file_list(files), expected, "{files:?}");
         check(&[file("000012.sst", 5), file("CURRENT", 0), file("MANIFEST-000005", 9)], true);

@@ -215,8 +215,8 @@ impl RaftStateMachine<TypeConfig> for MachineAdapter {
         if self.position.snapshot_meta() != *meta {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "snapshot does not match its metadata"));
         }
-        let frozen = self.take_checkpoint()?;
-        replace_snapshot(&self.current_snapshot, frozen);
+        let checkpoint_with_meta = self.take_checkpoint()?;
+        replace_snapshot(&self.current_snapshot, checkpoint_with_meta);
         self.applied.send_replace(self.position.applied.as_ref().map(LogId::index));
         Ok(())
     }
@@ -237,8 +237,9 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
     type SnapshotData = SnapshotContent;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let frozen = self.checkpoint.take().unwrap_or_else(|| Err(io::Error::other("snapshot builder was used twice")));
-        let (meta, checkpoint) = frozen?;
+        let checkpoint_with_meta =
+            self.checkpoint.take().unwrap_or_else(|| Err(io::Error::other("snapshot builder was used twice")));
+        let (meta, checkpoint) = checkpoint_with_meta?;
         replace_snapshot(&self.current_snapshot, (meta.clone(), Arc::clone(&checkpoint)));
         Ok(Snapshot { meta, snapshot: SnapshotContent::Local(checkpoint) })
     }
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn apply_rejects_gaps_and_repeats() {
+    async fn state_machine_rejects_skipped_or_repeated_log_entries() {
         let engine = storage::MemoryEngine::auto_sync();
         let journal = crate::test_machine::Journal::open(&engine);
         let (mut adapter, _) = MachineAdapter::open(journal.clone()).expect("an empty store opens");
@@ -282,7 +283,7 @@ mod tests {
 
     /// Stored data must stay readable, so these encodings must never change.
     #[test]
-    fn encodings_match_golden_bytes() {
+    fn stored_raft_types_keep_their_byte_encoding() {
         fn check<T: Serialize>(value: &T, expected: &str) {
             let hex: String = codec::encode(value).iter().map(|byte| format!("{byte:02x}")).collect();
             assert_eq!(hex, expected);

@@ -50,13 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pause_counts_only_processor_time() {
+    fn throttle_pause_is_based_on_cpu_time_only() {
         let pause_ms = |used_ms| longest_pause(Duration::from_millis(100), Some(Duration::from_millis(used_ms)));
         assert_eq!([0, 10, 800].map(|used_ms| pause_ms(used_ms).as_millis()), [0, 30, 300]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn pause_grows_with_load() {
+    async fn throttle_pause_grows_with_request_rate() {
         for (per_second, step_ms, expected_ms) in [(0, 100, 100), (20, 100, 110), (500, 100, 400), (500, 5_000, 6_000)]
         {
             let started = Instant::now();

@@ -123,7 +123,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn peek_group_reads_only_prefix() {
+    fn group_id_is_read_from_raft_request_prefix() {
         let request =
             RaftRequest { group: GroupId::new(513), body: RequestBody::Vote(VoteRequest::new(Vote::new(3, 7), None)) };
         let bytes = codec::encode(&request);
@@ -135,7 +135,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..512)) {
+        fn raft_message_decoding_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..512)) {
             let _ = peek_group(&bytes);
             let _ = codec::decode::<RaftRequest>(&bytes);
             let _ = codec::decode::<RaftResponse>(&bytes);
@@ -146,7 +146,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_versioned_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 1..512)) {
+        fn raft_message_decoding_never_panics_after_valid_version_byte(mut bytes in proptest::collection::vec(any::<u8>(), 1..512)) {
             bytes[0] = codec::VERSION;
             let _ = codec::decode::<RaftRequest>(&bytes);
             let _ = codec::decode::<RaftResponse>(&bytes);

@@ -116,7 +116,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn steps_name_existing_checks_and_earlier_steps() {
+    fn setup_steps_refer_to_existing_checks_and_earlier_steps() {
         let names = Vec::from_iter(all_measures().flat_map(|(_, item)| &item.checks).map(crate::status::check_name));
         for (index, step) in STEPS_FILE.step.iter().enumerate() {
             for pattern in step.checks.iter().filter(|pattern| *pattern != "probe:*") {
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_sort_by_dependency_then_gain() {
+    fn next_steps_are_ordered_by_dependency_then_measures_unblocked() {
         let measure = |(id, name): (usize, &str)| {
             let check = json!({"name": name, "kind": "observation", "holds": "", "state": "missing", "detail": "",
                 "next": "Mend it.", "sample": false});

@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn old_tags_map_to_current_techniques() {
+    fn old_mitre_tags_map_to_current_techniques_and_tactics() {
         assert_maps_to("attack.t1110.003", &[], &["T1110.003"]);
         assert_maps_to("attack.T1086", &[], &["T1059.001"]);
         assert_maps_to("attack.t1562.008", &[], &["T1685.002"]);
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn alias_table_is_sorted_and_terminates() {
+    fn technique_alias_table_is_sorted_and_has_no_cycles() {
         assert!(ALIASES.is_sorted_by(|left, right| left.0 < right.0));
         for (old, new, version) in ALIASES {
             assert!(*version <= MATRIX_VERSION);
@@ -373,7 +373,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn mapping_never_drops_attack_tags(tag in "attack\\.\\PC{0,12}|(attack\\.)?t[0-9.]{0,9}|\\PC{0,20}") {
+        fn mitre_mapping_classifies_every_tag_with_attack_prefix(tag in "attack\\.\\PC{0,12}|(attack\\.)?t[0-9.]{0,9}|\\PC{0,20}") {
             let mapping = AttackMapping::from_tags([tag.as_str()]);
             let count = mapping.tactics.len() + mapping.techniques.len() + mapping.others.len();
             prop_assert_eq!(count, usize::from(tag.to_ascii_lowercase().starts_with("attack.")));

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn cloud_fields_name_entities_only_without_parser() {
+    fn native_cloud_fields_yield_entities_only_in_unparsed_events() {
         let count_entities = |extra_fields: &str| {
             let line = format!(
                 r#"{{{extra_fields}"eventSource":"s3.amazonaws.com","eventName":"GetObject","sourceIPAddress":"AWS Internal",
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn spelling_variants_normalise_to_one_name() {
+    fn entity_normalisation_unifies_spellings_and_drops_placeholders() {
         assert_normalises(EntityKind::Address, "::ffff:10.0.0.1", Some("10.0.0.1"));
         assert_normalises(EntityKind::Address, "10.0.0.1:22", Some("10.0.0.1"));
         assert_normalises(EntityKind::Address, "[2001:DB8::1]:443", Some("2001:db8::1"));
@@ -301,7 +301,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn normalise_is_idempotent(kind in 0..9usize, name in "\\PC{0,300}|[0-9a-fA-F.:%\\[\\]]{0,24}") {
+        fn entity_normalisation_is_idempotent(kind in 0..9usize, name in "\\PC{0,300}|[0-9a-fA-F.:%\\[\\]]{0,24}") {
             use EntityKind::*;
             let kind = [User, Address, Session, Host, Tenant, Node, Region, Badge, Number][kind];
             if let Some(entity) = normalise(kind, &name) {

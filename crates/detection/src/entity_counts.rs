@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn spelling_variants_share_one_count() {
+    fn spelling_variants_of_an_entity_are_counted_together() {
         let address = |name: &str| Entity { kind: EntityKind::Address, name: name.into() };
         let mut counts = EntityCounts::default();
         for logged in ["203.0.113.9", "::ffff:203.0.113.9", "203.0.113.9:22", "-"] {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_overflows_at_own_limit() {
+    fn entity_counts_have_separate_limit_for_each_kind() {
         let mut counts = EntityCounts::default();
         for number in 0..1_000 {
             counts.add(&Entity { kind: EntityKind::Session, name: format!("s{number}").into() }, 1);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn merge_max_keeps_higher_counts() {
+    fn merging_entity_counts_keeps_higher_count_per_entity() {
         let mut counts = user_counts(&[("ann", 3), ("bob", 1)]);
         let later = user_counts(&[("ann", 5), ("bob", 1), ("eve", 1)]);
         assert_eq!(later.newer_than(&counts), user_counts(&[("ann", 5), ("eve", 1)]));
@@ -228,7 +228,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn encoded_counts_are_bounded_and_round_trip(names in proptest::collection::vec("[a-z\"\\\\]{1,300}", 0..600)) {
+        fn serialised_entity_counts_are_size_bounded_and_round_trip(names in proptest::collection::vec("[a-z\"\\\\]{1,300}", 0..600)) {
             let mut counts = EntityCounts::default();
             names.iter().for_each(|name| counts.add(&user(name), 1));
             let json = serde_json::to_string(&counts).unwrap();

@@ -12,11 +12,11 @@ pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 pub(crate) const SEALED_CHUNK_BYTES: usize = CHUNK_BYTES + TAG_SIZE_BYTES;
 
 /// Returns the header followed by the encrypted chunks. Empty content has one empty chunk.
-pub(crate) fn seal(secret: &Secret, head: &FileHeader, content: &[u8]) -> Vec<u8> {
+pub(crate) fn seal(secret: &Secret, header: &FileHeader, content: &[u8]) -> Vec<u8> {
     let key = ChunkKey::new(secret);
     let count = content.len().div_ceil(CHUNK_BYTES).max(1);
     let mut sealed = Vec::with_capacity(HEADER_BYTES + content.len() + count * TAG_SIZE_BYTES);
-    sealed.extend_from_slice(head);
+    sealed.extend_from_slice(header);
     for number in 0..count {
         let content_start = number * CHUNK_BYTES;
         let sealed_start = sealed.len();

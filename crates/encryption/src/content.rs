@@ -148,7 +148,7 @@ mod tests {
     const LENGTHS: [usize; 7] = [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 2 * CHUNK_BYTES, 150_000];
 
     #[test]
-    fn content_and_size_round_trip() {
+    fn sealed_file_returns_original_content_and_size() {
         for cipher in [FileCipher::plain(), file_cipher(1)] {
             for length in LENGTHS {
                 let (file, sealed) = write_sealed(length, &cipher);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_or_wrong_key_error_gives_reason() {
+    fn opening_file_with_missing_or_wrong_key_gives_reason() {
         let (file, sealed) = write_sealed(10, &file_cipher(1));
         let reason = |cipher: FileCipher| ContentFile::open(file.path(), &cipher).unwrap_err().to_string();
         assert!(reason(FileCipher::plain()).contains("no root key was given"));
@@ -195,7 +195,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn read_at_any_offset_matches_content(offset in 0_usize..150_000, length in 0_usize..70_000) {
+        fn encrypted_file_read_at_any_offset_matches_plaintext(offset in 0_usize..150_000, length in 0_usize..70_000) {
             let (file, _) = write_sealed(150_000, &file_cipher(1));
             let opened = ContentFile::open(file.path(), &file_cipher(1)).unwrap();
             let mut bytes = vec![0; length];
@@ -207,7 +207,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic(has_marker: bool, bytes: Vec<u8>) {
+        fn file_decryption_never_panics_on_arbitrary_bytes(has_marker: bool, bytes: Vec<u8>) {
             let mut stored = if has_marker { crate::header::MARKER.to_vec() } else { Vec::new() };
             stored.extend(bytes);
             let _ = file_cipher(1).unseal(stored);

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn store_key_opens_only_with_its_root_key() {
+    fn store_key_is_unwrapped_only_by_its_root_key() {
         let data_folder = tempfile::tempdir().unwrap();
         let entropy: Arc<dyn Entropy> = Arc::new(CountingEntropy::default());
         assert!(KeyFile::read(data_folder.path()).unwrap().is_none());
@@ -318,7 +318,7 @@ mod tests {
 
     // Invariant (encryption): At every step of a rotation the root key in use opens the data.
     #[test]
-    fn store_key_opens_throughout_root_rotation() {
+    fn store_key_stays_readable_throughout_root_key_rotation() {
         let data_folder = tempfile::tempdir().unwrap();
         let entropy: Arc<dyn Entropy> = Arc::new(CountingEntropy::default());
         let (mut file, store) = KeyFile::create(data_folder.path(), &root(1), &entropy).unwrap();

@@ -30,7 +30,7 @@ mod tests {
     use crate::testing::file_cipher;
 
     #[test]
-    fn name_decrypts_only_with_its_key() {
+    fn encrypted_file_name_decrypts_only_with_its_key() {
         let cipher = file_cipher(1);
         let encrypted_name = cipher.encrypt_name("acme");
         assert!(

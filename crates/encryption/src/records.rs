@@ -51,7 +51,7 @@ mod tests {
     use crate::testing::file_cipher;
 
     #[test]
-    fn record_opens_only_at_its_position() {
+    fn encrypted_record_decrypts_only_at_its_file_position() {
         let cipher = file_cipher(1).record_cipher("a/1").unwrap();
         let sealed = cipher.seal(7, b"a record");
         assert_eq!(cipher.open(7, &sealed).unwrap(), b"a record");

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn rotation_rewraps_existing_files_and_shreds_deleted() {
+    fn key_rotation_rewraps_existing_files_and_invalidates_deleted_files() {
         let node = TestNode::new();
         let key = node.open_key();
         let (secret, existing) = key.generate_file_key(FileLayout::Stream);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn rotation_invalidates_deleted_tenant_key() {
+    fn store_key_rotation_invalidates_deleted_tenant_key() {
         let node = TestNode::new();
         let cipher = FileCipher::encrypted(node.open_key());
         let for_tenant = |tenant: &str| cipher.for_tenant(&node.path(tenant));
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_rotation_destroys_nothing_and_can_be_retried() {
+    fn failed_key_rotation_destroys_nothing_and_can_be_retried() {
         let node = TestNode::new();
         let (_, header) = node.open_key().generate_file_key(FileLayout::Stream);
         fs::write(node.path("table"), header).unwrap();
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn rotation_is_rejected_during_root_rotation() {
+    fn store_key_rotation_is_rejected_during_root_key_rotation() {
         let mut node = TestNode::new();
         let key = node.open_key();
         let new = RootKey::new(Secret::from_bytes([2; 32]));
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn rotation_upgrades_version_1_key_file() {
+    fn store_key_rotation_upgrades_version_1_key_file() {
         let node = TestNode::new();
         let path = node.path(crate::key_file::FILE_NAME);
         let mut stored: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn id_round_trips_through_hex() {
+    fn event_id_round_trips_through_hex() {
         let id = EventId::from_hasher(IdHasher::new("test"));
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!("zz".parse::<EventId>(), Err(ParseIdError));

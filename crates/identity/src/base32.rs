@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rfc_4648_vectors_round_trip() {
+    fn base32_matches_rfc_4648_test_vectors() {
         for (length, text) in ["", "MY", "MZXQ", "MZXW6", "MZXW6YQ", "MZXW6YTB", "MZXW6YTBOI"].into_iter().enumerate() {
             assert_eq!(encode(&b"foobar"[..length]), text);
             assert_eq!(decode(text).unwrap(), &b"foobar"[..length]);

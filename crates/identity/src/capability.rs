@@ -139,7 +139,7 @@ mod tests {
     use model::UserId;
 
     #[test]
-    fn verdicts_are_computed_lazily() {
+    fn capability_evaluates_policies_lazily() {
         let tenant = TenantId::new(5);
         let roles = [Role::Agent, Role::Auditor];
         let principal = Principal {

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn reaching_threshold_locks_temporarily() {
+    fn failed_logins_at_threshold_cause_temporary_lockout() {
         let failures = failures_at(&[(EU, 10_000), (EU, 10_001), (EU, 10_002)]);
         assert_eq!(failures.check(10_002, &POLICY), Err(LockedOutError { retry_after_ms: 2000 }));
         assert_eq!(
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn ipv6_network_counts_as_one_address() {
+    fn lockout_treats_ipv6_network_as_one_address() {
         let check = |address: &str, expected: &str| {
             assert_eq!(counting_address(address.parse().unwrap()), expected.parse::<IpAddr>().unwrap());
         };
@@ -172,7 +172,7 @@ mod tests {
 
     // Invariant (sessions): Failed logins of all regions add up for the lockout.
     #[test]
-    fn failures_of_all_regions_add_up() {
+    fn lockout_sums_failed_logins_of_all_regions() {
         let same_window = failures_at(&[(EU, 10_000), (EU, 10_001), (US, 10_001)]);
         assert!(same_window.check(10_001, &POLICY).is_err());
         let separate_windows = failures_at(&[(EU, 10_000), (EU, 10_001), (US, 11_500)]);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_expire_with_their_window() {
+    fn failed_logins_expire_with_their_time_window() {
         // An office has a hundred typing errors, then none for a night, then one more.
         let mut office = LoginFailures::default();
         let minute_ms = 60_000;
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn unlock_clears_only_known_failures() {
+    fn unlock_clears_only_failed_logins_it_has_seen() {
         let known = failures_at(&[(EU, 10_000), (EU, 10_001), (EU, 10_002)]);
         let cleared = FailureCount { cleared: known.0[&EU].reset().cleared, ..known.0[&EU] };
         let check = |count: FailureCount| LoginFailures::from_iter([(EU, count)]).check(10_003, &POLICY);
@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lockout_needs_threshold_and_expires(
+        fn lockout_starts_only_at_threshold_and_expires(
             events in proptest::collection::vec((0u16..3, 0u64..400), 0..40),
         ) {
             let mut failures = LoginFailures::default();

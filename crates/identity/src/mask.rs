@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn full_mask_borrows_and_absorbs_unions() {
+    fn unrestricted_mask_copies_nothing_and_stays_unrestricted_in_unions() {
         let only = |id| FieldMask::only([FieldId::new(id)].into());
         assert!(matches!(FieldMask::all().apply_to_record(&Record::default()), Cow::Borrowed(_)));
         assert!(FieldMask::all().union(only(1)).allows_all() && only(1).union(FieldMask::all()).allows_all());

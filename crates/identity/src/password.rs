@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_lists_every_violation() {
+    fn password_policy_reports_every_violation() {
         assert_violations("Tr4velling-Lamp", &[]);
         assert_violations("Grün-12-Blätter", &[]);
         assert_violations("My password is 9 blue Whales", &[]);
@@ -307,14 +307,14 @@ mod tests {
     }
 
     #[test]
-    fn policy_detects_login_in_any_spelling() {
+    fn password_policy_rejects_login_name_in_any_spelling() {
         assert_violations("Hello-Carol-1848", &[ContainsLogin]);
         assert_violations("Hello-c.A.r.0.l-1848", &[ContainsLogin]);
         assert_eq!(check_policy("Bo-velling-Lamp9", "bo"), Ok(()), "two letters occur by chance");
     }
 
     #[test]
-    fn policy_rejects_common_words() {
+    fn password_policy_rejects_common_words() {
         assert_violations("Password123!", &[Common]);
         assert_violations("P@ssw0rd1234", &[Common]);
         assert_violations("Welcome-2026!", &[Common]);
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_rejects_variants_of_leaked_passwords() {
+    fn password_policy_rejects_variants_of_leaked_passwords() {
         assert_violations("Elizabeth1-99", &[Leaked]);
         assert_violations("M3tallic@-1999", &[Leaked]);
         assert_violations("!!Butterfly-77", &[Leaked]);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn small_edits_count_as_similar() {
+    fn slightly_edited_password_counts_as_similar() {
         for similar in
             ["Tr4velling-Lamp", "tR4VELLING-lAMP", "Tr4velling-Lamp-2", "Tr5velling-Lump", "7r4velling_Lamp!"]
         {
@@ -353,14 +353,14 @@ mod tests {
     }
 
     #[test]
-    fn hash_records_standard_cost() {
+    fn password_hash_contains_standard_argon2_parameters() {
         let hash = PasswordHash::new("Tr4velling-Lamp", HashCost::Standard, &ConstantEntropy);
         assert!(hash.0.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{}", hash.0);
     }
 
     proptest::proptest! {
         #[test]
-        fn arbitrary_text_never_panics(password in "\\PC{0,40}", login in "\\PC{0,10}", hash in "\\PC{0,60}") {
+        fn password_checks_never_panic_on_arbitrary_text(password in "\\PC{0,40}", login in "\\PC{0,10}", hash in "\\PC{0,60}") {
             let _ = check_policy(&password, &login);
             proptest::prop_assert!(!verify(&password, Some(&PasswordHash(hash)), HashCost::Cheap));
         }

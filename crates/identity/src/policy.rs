@@ -355,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn built_in_policies_match_schema() {
+    fn built_in_cedar_policies_match_schema() {
         assert!(Schema::from_cedarschema_str(SCHEMA).unwrap().1.next().is_none());
         Policy::parse(&[ROLE_POLICIES, FENCE_POLICIES].concat()).unwrap();
     }

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn code_matches_ignoring_case_and_separators() {
+    fn recovery_code_matches_ignoring_case_and_separators() {
         let (plaintexts, hashes) = RecoveryCode::generate_set(&CountingEntropy);
         assert_eq!((plaintexts.len(), &*plaintexts[0]), (CODE_COUNT, "abcd-efgh-jkmn"));
         for typed in ["abcd-efgh-jkmn", "ABCDEFGHJKMN", "abcd efgh jkmn "] {

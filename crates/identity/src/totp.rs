@@ -134,7 +134,7 @@ mod tests {
     const SECRET: TotpSecret = TotpSecret(*b"12345678901234567890");
 
     #[test]
-    fn codes_match_rfc_6238_vectors() {
+    fn totp_codes_match_rfc_6238_test_vectors() {
         // Appendix B, SHA-1: the last six of the eight digits.
         for (seconds, code) in [(59, "287082"), (1_111_111_109, "081804"), (20_000_000_000, "353130")] {
             assert_eq!(SECRET.code(seconds * 1000), code);
@@ -144,7 +144,7 @@ mod tests {
 
     // Invariant (sessions): A one-time code works once.
     #[test]
-    fn code_is_single_use_within_one_step() {
+    fn totp_code_is_accepted_once_within_clock_tolerance() {
         let now_ms = 1_800_000_000_000;
         let step_ms = STEP_SECONDS * 1000;
         let code = SECRET.code(now_ms);
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn late_code_reports_its_age() {
+    fn expired_totp_code_error_reports_its_age() {
         let now_ms = 1_800_000_000_000;
         let check = |code_ms| SECRET.check(&SECRET.code(code_ms), now_ms, None);
         assert_eq!(check(now_ms - 60_000), Err(TotpError::Late { seconds: 30 }));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn uri_uses_otpauth_format() {
+    fn totp_uri_uses_otpauth_format() {
         assert_eq!(
             SECRET.uri("carol", "Holdfast: demo"),
             "otpauth://totp/Holdfast%20%20demo:carol?secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ&issuer=Holdfast%20%20demo"
@@ -180,7 +180,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn arbitrary_codes_and_clocks_never_panic(code in "\\PC{0,12}", now_ms in proptest::num::u64::ANY) {
+        fn totp_check_never_panics_on_arbitrary_code_or_time(code in "\\PC{0,12}", now_ms in proptest::num::u64::ANY) {
             let _ = SECRET.check(&code, now_ms, None);
             let _ = SECRET.check("123456", now_ms, None);
         }

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deadline_state_follows_due_and_report_times() {
+    fn reporting_deadline_state_depends_on_due_and_report_times() {
         let due_ms = 10 + DeadlineKind::Nis2EarlyWarning.limit_ms();
         let mut deadline = ReportingDeadline {
             kind: DeadlineKind::Nis2EarlyWarning,
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn contract_cannot_extend_legal_limit() {
+    fn contract_cannot_extend_legal_reporting_deadline() {
         assert!(!DeadlineKind::Nis2EarlyWarning.allows_limit(25 * HOUR_MS));
         assert!(!DeadlineKind::GdprAuthority.allows_limit(73 * HOUR_MS));
         assert!(DeadlineKind::ProcessorNotice.allows_limit(48 * HOUR_MS));

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn flood_stays_rare_and_gateway_becomes_common() {
+    fn entity_rarity_depends_on_hours_seen_not_alert_count() {
         let mut frequencies = EntityFrequencies::default();
         for alert in 0..10_000 {
             frequencies.record(&address("attacker"), alert * 100);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn oldest_entities_are_evicted_at_limit() {
+    fn entity_frequencies_evict_oldest_entities_at_limit() {
         let mut frequencies = EntityFrequencies::default();
         for number in 0..TRACKED_MAX + 10 {
             frequencies.record(&address(&number.to_string()), number as u64 * HOUR_MS);
@@ -175,13 +175,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decay_never_grows_with_age(value in 0..u64::MAX, age_ms in 0..1u64 << 40, more_ms in 0..1u64 << 30, half_life_ms in 1..1u64 << 36) {
+        fn decayed_value_never_increases_with_age(value in 0..u64::MAX, age_ms in 0..1u64 << 40, more_ms in 0..1u64 << 30, half_life_ms in 1..1u64 << 36) {
             prop_assert!(decay(value, age_ms + more_ms, half_life_ms) <= decay(value, age_ms, half_life_ms));
             prop_assert_eq!(decay(value, 0, half_life_ms), value);
         }
 
         #[test]
-        fn rarity_ignores_event_order(mut hours in prop::collection::vec(0..300u64, 1..40)) {
+        fn entity_rarity_is_independent_of_event_order(mut hours in prop::collection::vec(0..300u64, 1..40)) {
             let rarity = |hours: &[u64]| {
                 let mut frequencies = EntityFrequencies::default();
                 hours.iter().for_each(|hour| frequencies.record(&address("a"), hour * HOUR_MS));

@@ -137,7 +137,7 @@ fn compute_risk<'a>(summaries: impl IntoIterator<Item = &'a AlertSummary>, weigh
         }
     }
     let rules: BTreeMap<Arc<str>, u64> =
-        by_rule.into_iter().map(|(rule, points)| (rule, saturating_total(points))).collect();
+        by_rule.into_iter().map(|(rule, points)| (rule, diminishing_sum(points))).collect();
     let criticality = criticality.unwrap_or_default();
     let tactics = longest_tactic_chain(&summaries);
     let extra_tactics = (tactics.len() as u64).saturating_sub(1);
@@ -161,7 +161,7 @@ fn millipoints(summary: &AlertSummary) -> u64 {
 
 /// Sums the points of a rule's alerts, each weighted half of the one before, so that the sum stays below twice the
 /// highest.
-fn saturating_total(mut points: Vec<u64>) -> u64 {
+fn diminishing_sum(mut points: Vec<u64>) -> u64 {
     points.sort_unstable_by(|left, right| right.cmp(left));
     points.iter().zip(0..u64::BITS).map(|(points, rank)| points >> rank).sum()
 }

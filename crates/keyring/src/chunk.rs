@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunk_opens_only_at_its_position() {
+    fn sealed_chunk_decrypts_only_at_its_position() {
         let key = ChunkKey::new(&Secret::from_bytes([9; 32]));
         let mut sealed = b"the second of three".to_vec();
         let tag = key.seal(1, false, &mut sealed);

@@ -93,7 +93,7 @@ mod tests {
     use crate::{Secret, Signature, SigningKey};
 
     #[test]
-    fn json_and_binary_forms_round_trip() {
+    fn secret_and_signature_round_trip_through_serde() {
         let secret = Secret::from_bytes([7; 32]);
         let signature = SigningKey::from_seed(secret.clone()).sign(b"x");
         let json = serde_json::to_string(&secret).unwrap();
@@ -105,7 +105,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn secret_and_signature_decoding_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
             let _ = postcard::from_bytes::<Signature>(&bytes);
             let _ = serde_json::from_slice::<Secret>(&bytes);
         }

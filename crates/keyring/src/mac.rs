@@ -110,7 +110,7 @@ mod tests {
     /// RFC 4231 pads keys shorter than the block with zeros, so a padded key of 32 bytes reproduces its first two
     /// cases.
     #[test]
-    fn tags_match_rfc_4231_vectors() {
+    fn hmac_tags_match_rfc_4231_vectors() {
         let mut key = [0; 32];
         key[..20].fill(0x0b);
         let tag = MacKey::new(&Secret::from_bytes(key)).sign(b"Hi There");
@@ -133,7 +133,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn flipped_bit_fails_tag_verification(message in proptest::collection::vec(any::<u8>(), 1..200), bit in any::<usize>()) {
+        fn flipped_bit_fails_hmac_verification(message in proptest::collection::vec(any::<u8>(), 1..200), bit in any::<usize>()) {
             let key = MacKey::new(&Secret::from_bytes([3; 32]));
             let tag = key.sign(&message);
             prop_assert_eq!(key.verify(&message, &tag), Ok(()));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn sign_parts_matches_concatenation() {
+    fn hmac_of_parts_equals_hmac_of_concatenation() {
         let key = MacKey::new(&Secret::from_bytes([3; 32]));
         assert_eq!(key.sign_parts(&[b"ab", b"", b"c"]).as_bytes(), key.sign(b"abc").as_bytes());
     }

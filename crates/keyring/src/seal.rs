@@ -154,7 +154,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn open_requires_same_key_and_associated_data(
+        fn sealed_value_decrypts_only_with_same_key_and_associated_data(
             plaintext in proptest::collection::vec(any::<u8>(), 0..300),
             associated in proptest::collection::vec(any::<u8>(), 0..40),
         ) {
@@ -170,13 +170,13 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_do_not_open(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn seal_key_refuses_to_decrypt_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             prop_assert_eq!(key().open(&bytes, b""), Err(DecryptError));
         }
     }
 
     #[test]
-    fn open_rejects_bit_flips_and_truncation() {
+    fn seal_key_rejects_bit_flips_and_truncation() {
         let sealed = key().seal(&CountingEntropy, b"cursor at 17", b"tenant 3");
         for bit in 0..sealed.len() * 8 {
             let mut damaged = sealed.clone();
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn unwrap_returns_key_and_rejects_wrong_length() {
+    fn key_unwrapping_returns_key_and_rejects_wrong_length() {
         let secret = Secret::from_bytes([5; 32]);
         assert_eq!(key().unwrap(&key().wrap(&CountingEntropy, &secret, b"file"), b"file"), Ok(secret));
         assert_eq!(key().unwrap(&key().seal(&CountingEntropy, b"short", b"file"), b"file"), Err(DecryptError));

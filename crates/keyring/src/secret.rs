@@ -84,13 +84,13 @@ mod tests {
     }
 
     #[test]
-    fn from_base64_rejects_invalid_input() {
+    fn secret_from_base64_rejects_invalid_input() {
         assert_eq!(Secret::from_base64("AAAA"), Err(KeyError::WrongLength { expected: 32, found: 3 }));
         assert_eq!(Secret::from_base64("not base64!"), Err(KeyError::NotBase64));
     }
 
     #[test]
-    fn purposes_give_different_secrets() {
+    fn secrets_derived_for_different_purposes_differ() {
         let secret = Secret::from_bytes([7; 32]);
         assert_ne!(secret.derive("page"), secret.derive("session"));
         assert_ne!(secret.derive("page"), secret);

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_round_trip_through_base64_and_pkcs8() {
+    fn signing_keys_round_trip_through_base64_and_pkcs8() {
         let key = SigningKey::from_seed(Secret::from_bytes([5; 32]));
         assert_eq!(SigningKey::from_base64(&key.to_base64()).unwrap().verifying_key(), key.verifying_key());
         assert_eq!(SigningKey::from_pkcs8(&key.to_pkcs8()).unwrap().verifying_key(), key.verifying_key());
@@ -206,7 +206,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_stored_keys_never_panic(text in ".{0,80}", der in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn signing_key_decoding_never_panics_on_arbitrary_input(text in ".{0,80}", der in proptest::collection::vec(any::<u8>(), 0..100)) {
             let _ = SigningKey::from_base64(&text);
             let _ = SigningKey::from_pkcs8(&der);
             let _ = VerifyingKey::from_base64(&text);

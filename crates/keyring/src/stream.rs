@@ -71,7 +71,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn split_encryption_matches_single_call(
+        fn stream_encryption_in_two_calls_matches_single_call(
             plaintext in proptest::collection::vec(any::<u8>(), 0..200),
             start in 0_u64..u64::MAX / 2, cut: proptest::sample::Index,
         ) {

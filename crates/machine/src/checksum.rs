@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn each_row_affects_exactly_one_slice() {
+    fn changed_row_alters_checksum_of_exactly_one_slice() {
         let baseline = slice_digests(None);
         assert_eq!(baseline.len(), 7);
         for row in (1..keys::KEYSPACES.len()).flat_map(|number| (0..7).map(move |key| (Keyspace(number as u8), key))) {

@@ -43,7 +43,7 @@ pub mod since {
     /// The secret of a service account can be extended, and strict mode distinguishes that from issuing a new one.
     pub const EXTENDED_SECRETS: FeatureVersion = Fifth;
     /// The control plane stores what the offline authority has signed for clients.
-    pub const SIGNATURES: FeatureVersion = Fifth;
+    pub const AUTHORITY_SIGNATURES: FeatureVersion = Fifth;
     /// Page tokens are sealed under the session key that signs, and not under the oldest one.
     pub const ROTATED_PAGE_TOKENS: FeatureVersion = Fifth;
     /// The id of a person's access key hides the session's address.
@@ -65,7 +65,7 @@ pub mod since {
     /// The search for a person also reads the tenant's entries in the audit log of the platform's group.
     pub const PLATFORM_ENTRIES: FeatureVersion = Fifth;
     /// A transaction can tell which fields it changes, and have a dry run.
-    pub const COMPARISONS: FeatureVersion = Fifth;
+    pub const WRITE_DIFFS: FeatureVersion = Fifth;
     /// The control plane compares the tag of a quota or of an entry of a register as it applies the change.
     pub const MATCHED_TAGS: FeatureVersion = Fifth;
     /// The records of a copy or a restore keep their age, and its table the retention period.

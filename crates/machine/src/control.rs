@@ -202,7 +202,7 @@ impl ControlMachine {
         control: &mut ControlState,
         view: &mut StateView,
         log_writer: &mut AuditLogWriter,
-        (feature_version, hlc, signatures): (FeatureVersion, Hlc, ChangeSigners),
+        (feature_version, hlc, signers): (FeatureVersion, Hlc, ChangeSigners),
         command: ControlCommand,
         extra_drafts: &mut Vec<AuditDraft>,
     ) -> (ControlOutcome, AuditDraft) {
@@ -305,7 +305,7 @@ impl ControlMachine {
                 let topology = Arc::clone(&control.topology);
                 let now_ms = restriction::change_time_ms(control, tenant, &changes, hlc.wall_ms());
                 let outcome =
-                    register::apply_changes(control, view, &topology.cluster, (tenant, changes), (signatures, now_ms));
+                    register::apply_changes(control, view, &topology.cluster, (tenant, changes), (signers, now_ms));
                 if outcome == ControlOutcome::Done {
                     extra_drafts.extend(register::purge(control, view, tenant, now_ms, &draft));
                 }

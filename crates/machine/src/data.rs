@@ -116,13 +116,13 @@ pub struct DataMachine {
     /// The index of the last entry that is being applied, or was.
     pub(super) applying_index: AtomicU64,
     /// See [`consensus::StateMachine::last_change_index`]; 0 until the first entry after a start or a snapshot is applied.
-    pub(super) last_change: AtomicU64,
+    pub(super) last_change_index: AtomicU64,
     /// See [`DataMachine::erased_bytes`].
     pub(super) erased_bytes: AtomicU64,
     /// The states at the last marks, by their index in the log: see [`crate::checksum`].
     pub(super) mark_snapshots: Mutex<BTreeMap<u64, Arc<dyn StateStore>>>,
     defect: PlantedDefect,
-    pub(super) sizes: ChunkSizes,
+    pub(super) chunk_sizes: ChunkSizes,
 }
 
 /// Executes the commands of one entry. Each kind of command adds its methods in its own module.
@@ -186,11 +186,11 @@ impl DataMachine {
             lease_assigned,
             platform_changed: watch::Sender::new(()),
             applying_index: AtomicU64::new(0),
-            last_change: AtomicU64::new(0),
+            last_change_index: AtomicU64::new(0),
             erased_bytes: AtomicU64::new(0),
             mark_snapshots: Mutex::default(),
             defect: PlantedDefect::NONE,
-            sizes: ChunkSizes::default(),
+            chunk_sizes: ChunkSizes::default(),
         })
     }
 
@@ -203,7 +203,7 @@ impl DataMachine {
     /// Overrides the default sizes, for tests.
     #[must_use]
     pub fn with_sizes(self, sizes: ChunkSizes) -> Self {
-        Self { sizes, ..self }
+        Self { chunk_sizes: sizes, ..self }
     }
 
     /// Whether a test has planted this bug. Always false in the product.
@@ -291,9 +291,9 @@ impl DataMachine {
         if dirty.has_records
             || dirty.has_ownerships
             || !dirty.partitions.is_empty()
-            || self.last_change.load(SeqCst) == 0
+            || self.last_change_index.load(SeqCst) == 0
         {
-            self.last_change.store(self.applying_index.load(SeqCst), SeqCst);
+            self.last_change_index.store(self.applying_index.load(SeqCst), SeqCst);
         }
         self.state_store.write(batch)?;
         if dirty.has_ownerships {

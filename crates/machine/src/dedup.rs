@@ -51,7 +51,7 @@ impl Executor<'_> {
     }
 
     fn has_seen(&mut self, identity: &EventIdentity) -> io::Result<bool> {
-        Ok(!self.machine.has_defect(defects::DELIVERY_FORGOTTEN)
+        Ok(!self.machine.has_defect(defects::DEDUP_SKIPPED)
             && recent_events(self.state, self.machine)?.contains(identity))
     }
 

@@ -62,7 +62,7 @@ mod tests {
     use model::codec::{decode, encode};
 
     #[test]
-    fn unknown_action_round_trips_by_name() {
+    fn unknown_audit_action_round_trips_by_name() {
         for name in ["record.put", "view", "of.another.version", Action::OF_EACH_RECORD.as_str()] {
             let bytes = encode(&(name, "the next field"));
             let (action, next): (Action, String) = decode(&bytes).unwrap();

@@ -42,18 +42,18 @@ impl Executor<'_> {
         new: &Record,
     ) -> io::Result<Option<VersionTimes>> {
         let days = self.table_state(tenant, table)?.history_days;
-        let has_positions = self.feature_version >= replay::THIRD;
+        let is_since_third_version = self.feature_version >= replay::THIRD;
         let now = self.state.values.scalars.hlc;
         if days == 0 || self.machine.has_defect(defects::VERSION_LOST) && now.logical().is_multiple_of(2) {
             return Ok(None);
         }
-        let prefix = keys::versions(tenant, table, key);
+        let prefix = keys::versions_prefix(tenant, table, key);
         let end = keys::version(&prefix, Hlc::ZERO);
         let newest = self.view.scan(keys::HISTORY, Bound::Included(&prefix), Bound::Included(&end), 1)?;
         let mut last_start_hlc = newest.first().map(|(row, _)| keys::version_start(row));
         let mut old_start_hlc = last_start_hlc.or(old.map(|old| old.version().hlc)).unwrap_or_default();
         // Skip changes that readers cannot see, such as stock moving between regions.
-        if has_positions && old.is_some_and(|old| visible_state(old).eq(visible_state(new))) {
+        if is_since_third_version && old.is_some_and(|old| visible_state(old).eq(visible_state(new))) {
             return Ok(Some(VersionTimes { old: old_start_hlc, new: old_start_hlc }));
         }
         // The table may have kept no versions for a while, as between two legal holds.
@@ -70,12 +70,12 @@ impl Executor<'_> {
         }
         // A change of another region need not advance the clock, and must not overwrite the previous version's row.
         let start_hlc = last_start_hlc
-            .filter(|_| has_positions)
+            .filter(|_| is_since_third_version)
             .map_or(now, |last_start_hlc| now.max(Hlc::from_bits(last_start_hlc.bits() + 1)));
         self.view.put(keys::HISTORY, keys::version(&prefix, start_hlc), encode(new));
         let times = Some(VersionTimes { old: old_start_hlc, new: start_hlc });
         // Since feature version 3, only the retention task purges versions, because only it knows of legal holds.
-        if has_positions {
+        if is_since_third_version {
             return Ok(times);
         }
         let oldest = Hlc::new(self.wall_ms.saturating_sub(u64::from(days) * DAY_MS), 0);
@@ -100,7 +100,7 @@ impl PartitionReader {
         until: Hlc,
         limit: usize,
     ) -> io::Result<(Vec<RecordVersion>, bool)> {
-        let prefix = keys::versions(tenant, table, key);
+        let prefix = keys::versions_prefix(tenant, table, key);
         let from = keys::version(&prefix, until);
         let to = keys::version(&prefix, Hlc::ZERO);
         let from = Bound::Included(from.as_slice());
@@ -112,7 +112,7 @@ impl PartitionReader {
 
     /// Returns the oldest version of a record that is still kept.
     pub fn oldest_version(&self, tenant: TenantId, table: TableId, key: &str) -> io::Result<Option<RecordVersion>> {
-        let prefix = keys::versions(tenant, table, key);
+        let prefix = keys::versions_prefix(tenant, table, key);
         let end = keys::version(&prefix, Hlc::ZERO);
         let from = Bound::Included(prefix.as_slice());
         let to = Bound::Included(end.as_slice());

@@ -188,7 +188,7 @@ pub fn change(partition: PartitionId, origin: Origin, sequence: u64) -> Vec<u8> 
 }
 
 /// `f` partition origin sequence: the key prefix of the notes of a change's deletions. A hash of each key follows.
-pub fn deletion_notes(partition: PartitionId, origin: Origin, sequence: u64) -> Vec<u8> {
+pub fn deletion_notes_prefix(partition: PartitionId, origin: Origin, sequence: u64) -> Vec<u8> {
     [b"f", &change(partition, origin, sequence)[..]].concat()
 }
 
@@ -259,7 +259,7 @@ pub fn table_state(tenant: TenantId, table: TableId) -> Vec<u8> {
 }
 
 /// `y` tenant table index: the key prefix of an index's entries. Values and the record's key follow.
-pub fn index_entries(tenant: TenantId, table: TableId, index: u16) -> Vec<u8> {
+pub fn index_prefix(tenant: TenantId, table: TableId, index: u16) -> Vec<u8> {
     [b"y".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes(), &index.to_be_bytes()].concat()
 }
 
@@ -302,7 +302,7 @@ pub fn preimage_end(tenant: TenantId, table: TableId) -> Vec<u8> {
 pub const HISTORY: Keyspace = AUXILIARY;
 
 /// `v` tenant table length key: the key prefix of a record's versions.
-pub fn versions(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
+pub fn versions_prefix(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
     let length = u16::try_from(key.len()).expect("a key's length fits in u16").to_be_bytes();
     [b"v".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes(), &length, key.as_bytes()].concat()
 }

@@ -168,7 +168,7 @@ impl Executor<'_> {
 
     fn checkpoint_parts(&self, task: &str) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let from = keys::checkpoint_part(task, 0);
-        let holder = keys::checkpoint_part(task, u64::MAX);
-        self.view.scan(keys::AUXILIARY, Bound::Included(&from), Bound::Included(&holder), usize::MAX)
+        let to = keys::checkpoint_part(task, u64::MAX);
+        self.view.scan(keys::AUXILIARY, Bound::Included(&from), Bound::Included(&to), usize::MAX)
     }
 }

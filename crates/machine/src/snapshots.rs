@@ -60,14 +60,20 @@ impl DataMachine {
         let ChunkContent::Records(records) = &mut chunk.content else { return Ok(None) };
         let from = Bound::Included(chunk.keys.0.as_slice());
         let to = Bound::Excluded(chunk.keys.1.as_slice());
-        let local =
-            self.state_store.scan_bounded(keys::DATA, from, to, false, CHUNK_ROWS_MAX + 1, self.sizes.chunk_bytes)?;
+        let local = self.state_store.scan_bounded(
+            keys::DATA,
+            from,
+            to,
+            false,
+            CHUNK_ROWS_MAX + 1,
+            self.chunk_sizes.chunk_bytes,
+        )?;
         // If the scan reached a limit, its last row (`split_key`) begins the rest. The chunk must keep a range before it.
         let Some((split_key, _)) = local.last().filter(|(key, _)| local.len() > 1 && *key > chunk.keys.0) else {
             return Ok(None);
         };
         let size_bytes: usize = local.iter().map(|(_, row)| row.len()).sum();
-        if local.len() <= CHUNK_ROWS_MAX && size_bytes < self.sizes.chunk_bytes {
+        if local.len() <= CHUNK_ROWS_MAX && size_bytes < self.chunk_sizes.chunk_bytes {
             return Ok(None);
         }
         let rest = records.split_off(split_key);
@@ -225,7 +231,8 @@ impl Executor<'_> {
                 RecordCopy { record: records.get(row), seen: &remote },
             );
             let (new, conflicts) = join(RecordRef { tenant, table, key }, copies.0, copies.1, &min_fields);
-            let new = if self.machine.has_defect(defects::JOIN_BLIND) { records.get(row).cloned() } else { new };
+            let new =
+                if self.machine.has_defect(defects::SNAPSHOT_OVERWRITES) { records.get(row).cloned() } else { new };
             let new = with_fields(new, rest.unwrap_or_default());
             let last = new.as_ref().map(|record| record.version().hlc).unwrap_or_default();
             self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, last);
@@ -262,7 +269,7 @@ impl Executor<'_> {
             // The change log has no gap: it begins after what was merged.
             let key = |sequence| keys::change(partition, *origin, sequence);
             self.view.delete_range(keys::CHANGE, key(0), key(position.sequence + 1));
-            let notes = |sequence| keys::deletion_notes(partition, *origin, sequence);
+            let notes = |sequence| keys::deletion_notes_prefix(partition, *origin, sequence);
             self.view.delete_range(keys::AUXILIARY, notes(0), notes(position.sequence + 1));
             self.view.put(keys::META, keys::chain_head(partition, *origin), encode(position));
             self.state.values.positions.entry(partition).or_default().insert(*origin, *position);

@@ -262,7 +262,7 @@ fn put(key: &str, value: &str) -> Command {
 }
 
 #[test]
-fn last_change_tracks_record_writes_and_reloads() {
+fn last_change_index_advances_on_writes_and_resets_on_reload() {
     let mut fixture = Fixture::new(1);
     let audit = || Command::Audit(AuditDraft::new(audit::Action::RecordView));
     let last_change_after = |fixture: &mut Fixture, command| {
@@ -324,7 +324,7 @@ fn refused_transaction_changes_nothing_and_is_audited() {
 }
 
 #[test]
-fn commands_see_earlier_writes_of_same_entry() {
+fn command_sees_earlier_writes_in_same_log_entry() {
     let mut fixture = Fixture::new(1);
     let create = || {
         Command::Transact(new_transaction(
@@ -426,7 +426,7 @@ fn linearizable_read_is_audited() {
 }
 
 #[test]
-fn keys_are_isolated_between_tenants() {
+fn record_keys_are_isolated_between_tenants() {
     let mut fixture = Fixture::new(1);
     fixture.execute(put("a", "mine"));
     assert_eq!(fixture.value(OTHER_TENANT, "a", NAME), None);
@@ -436,7 +436,7 @@ fn keys_are_isolated_between_tenants() {
 }
 
 #[test]
-fn regions_converge_and_record_conflict() {
+fn concurrent_writes_in_two_regions_converge_and_store_conflict() {
     let mut eu = Fixture::new(1);
     let mut us = Fixture::new(2);
     eu.execute(put("a", "from eu"));
@@ -470,7 +470,7 @@ fn causally_later_write_wins_despite_clock_skew() {
 }
 
 #[test]
-fn replication_rejects_own_changes_and_gaps() {
+fn replication_rejects_locally_made_changes_and_sequence_gaps() {
     let mut eu = Fixture::new(1);
     let mut us = Fixture::new(2);
     eu.execute(put("a", "one"));
@@ -483,7 +483,7 @@ fn replication_rejects_own_changes_and_gaps() {
 }
 
 #[test]
-fn state_survives_reload() {
+fn data_machine_state_survives_reload() {
     let mut fixture = Fixture::new(1);
     fixture.execute(put("a", "one"));
     let vectors = fixture.machine.vectors();

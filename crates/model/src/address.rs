@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_round_trip_through_text() {
+    fn network_address_round_trips_through_text() {
         for text in ["10.1.0.11:7400", "[2001:db8::11]:7400", "eu-1.example.com:7400", "node_1:1"] {
             assert_eq!(text.parse::<Address>().unwrap().to_string(), text);
         }

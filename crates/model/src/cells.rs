@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_and_decoded_records_give_same_cells() {
+    fn row_collector_gives_same_cells_for_stored_and_decoded_records() {
         let stamp = Stamp { sequence: 300, ..Stamp::default() };
         let price = Decimal::from(-12);
         let pairs = [
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_may_have_different_stamps() {
+    fn row_collector_reads_fields_with_different_stamps() {
         let state =
             |sequence| FieldState::Register { value: Value::Int(1), stamp: Stamp { sequence, ..Stamp::default() } };
         let record =
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn push_skips_hidden_and_deleted_records() {
+    fn row_collector_skips_hidden_and_deleted_records() {
         let state = FieldState::Register { value: Value::Int(1), stamp: Stamp::default() };
         let record = Record { fields: [(id(2), state)].into(), tombstone: None };
         let mut rows = RowCollector::new(vec![None], Some([id(1)].into()));
@@ -207,7 +207,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(0..12_u8, 0..40)) {
+        fn row_collector_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(0..12_u8, 0..40)) {
             let stored = [&[VERSION][..], &bytes].concat();
             let _ = RowCollector::new(vec![Some(id(1)), None], None).push_stored("k", &stored);
         }

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn source_kind_encoding_is_stable() {
+    fn value_and_field_enum_encodings_are_stable() {
         use crate::{FieldKind as Kind, FieldState, MergeRule, Stamp, Value};
         let values = (
             (Value::Null, Value::Bool(true), Value::Int(1), Value::Float(0.0)),
@@ -98,7 +98,7 @@ mod tests {
     proptest! {
         // Invariant (input): No decoder of stored or sent values panics.
         #[test]
-        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
+        fn record_decoding_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
             let _ = decode::<Record>(&bytes);
         }
     }

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn parse_preserves_written_digits() {
+    fn decimal_parser_preserves_written_digits() {
         let cases = [
             ("12.50", "12.50"),
             ("-0.05", "-0.05"),
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn parse_rejects_malformed_and_oversized_numbers() {
+    fn decimal_parser_rejects_malformed_and_oversized_numbers() {
         let too_large = format!("1{}", "0".repeat(INTEGER_DIGITS_MAX));
         let too_precise = format!("0.{}1", "0".repeat(usize::from(SCALE_MAX)));
         for text in
@@ -139,7 +139,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_text_and_stored_bytes_never_panic(text in "[-+0-9.eE]{0,24}", digits: i128, scale: u8) {
+        fn decimal_never_panics_on_arbitrary_text_or_stored_digits(text in "[-+0-9.eE]{0,24}", digits: i128, scale: u8) {
             let _ = round_trip(&text);
             let stored = Decimal { digits, scale };
             let _ = (stored.to_string(), stored.sort_key());

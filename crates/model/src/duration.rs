@@ -48,7 +48,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn parse_accepts_units_and_rejects_other_text() {
+    fn duration_parser_accepts_units_and_rejects_other_text() {
         let short = [("500 ms", 500), ("2s", 2_000), ("+2s", 2_000), ("2 seconds", 2_000), ("30m", 1_800_000)];
         let long = [(" 15 min ", 900_000), ("4\u{a0}h", 14_400_000), ("3 d", 259_200_000), ("7d", 604_800_000)];
         for (text, ms) in short.into_iter().chain(long) {
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn format_uses_two_largest_units() {
+    fn duration_is_formatted_in_two_largest_units() {
         for (ms, text) in [(5_000, "5s"), (65_000, "1m 5s"), (3_660_000, "1h 1m"), (90_000_000, "1d 1h")] {
             assert_eq!((format(ms).as_str(), parse(text)), (text, Ok(ms)));
         }
@@ -70,14 +70,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parse_covers_full_u64_range(ms: u64) {
+        fn duration_parser_covers_full_u64_range(ms: u64) {
             for (unit, unit_ms) in [("ms", 1), ("s", SECOND_MS), ("min", MINUTE_MS), ("h", HOUR_MS), ("d", DAY_MS)] {
                 prop_assert_eq!(parse(&format!("{} {unit}", ms / unit_ms)), Ok(ms - ms % unit_ms));
             }
         }
 
         #[test]
-        fn arbitrary_text_never_panics(text in ".{0,20}") {
+        fn duration_parser_never_panics_on_arbitrary_text(text in ".{0,20}") {
             let _ = parse(&text);
         }
     }

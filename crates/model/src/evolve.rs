@@ -130,7 +130,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn values_convert_to_every_compatible_kind() {
+    fn field_values_convert_to_every_compatible_type() {
         let values = [
             (FieldKind::Bool, json!(true), "true"),
             (FieldKind::Int, json!(i64::MIN), "-9223372036854775808"),
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn unparsable_text_reads_null_until_kind_reverts() {
+    fn unparsable_text_reads_as_null_until_field_type_reverts() {
         let text = |text: &str| Value::Text(text.into());
         let mut history = FieldHistory { kinds: vec![FieldKind::Text, FieldKind::Int], slots: Vec::new() };
         let converted = ["12", "007", "x"].map(|input| history.convert(text(input), FieldKind::Int));

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fold_removes_case_and_accents() {
+    fn text_folding_removes_case_and_accents() {
         let cases = [
             ("Änne A\u{308}NNE", "anne anne"),
             ("Straße STRAẞE", "strasse strasse"),
@@ -69,7 +69,7 @@ mod tests {
     /// A later Unicode version assigns more characters. `fold` and `words` must continue to treat those as unassigned,
     /// or indexes retain entries that no write removes.
     #[test]
-    fn unicode_version_matches_stored_indexes() {
+    fn unicode_version_used_by_stored_indexes_is_unchanged() {
         assert_eq!((unicode_normalization::UNICODE_VERSION, char::UNICODE_VERSION), ((18, 0, 0), (17, 0, 0)));
     }
 }

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn null_equals_only_null_and_is_unordered() {
+    fn condition_treats_null_as_unordered_and_equal_only_to_null() {
         let record = |value| {
             let state = FieldState::Register { value, stamp: Stamp { sequence: 1, ..Stamp::default() } };
             Record { fields: [(FieldId::new(1), state)].into(), tombstone: None }
@@ -265,14 +265,14 @@ mod tests {
     }
 
     #[test]
-    fn prefix_end_carries_over_max_bytes() {
+    fn prefix_end_handles_trailing_ff_bytes() {
         assert_eq!(prefix_end(vec![1, 0xff]), Some(vec![2]));
         assert_eq!(prefix_end(vec![0xff]), None);
     }
 
     proptest! {
         #[test]
-        fn encoded_values_sort_like_values(
+        fn index_key_encoding_preserves_value_order(
             numbers in any::<[i64; 2]>(),
             floats in any::<[f64; 2]>(),
             texts in proptest::array::uniform2("[\\x00-\\x02a-c\u{e9}]{0,4}"),

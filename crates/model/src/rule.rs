@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn violation_error_names_broken_limit() {
+    fn field_rule_error_states_violated_limit() {
         let text = |text: &str| Value::Text(text.into());
         let age = FieldRule { minimum: int(0), maximum: int(150), required: true, ..FieldRule::default() };
         let code = FieldRule { min_length: Some(2), max_length: Some(3), ..FieldRule::default() };
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn inapplicable_and_contradictory_rules_are_rejected() {
+    fn inapplicable_and_contradictory_field_rules_are_rejected() {
         let rule_with = |change: fn(&mut FieldRule)| {
             let mut rule = FieldRule::default();
             change(&mut rule);

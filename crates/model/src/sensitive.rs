@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn valid_numbers_are_masked_in_any_grouping() {
+    fn masker_hides_valid_sensitive_numbers_in_any_digit_grouping() {
         let cases = [
             ("é4111 1111 1111 1111é, 340000000000009", "é[masked card]é, [masked card]"),
             (r"paid\n4111-1111-1111-1111", r"paid\n[masked card]"),
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_numbers_and_ids_are_not_masked() {
+    fn masker_leaves_invalid_numbers_and_ids_unchanged() {
         let cards = ["4111111111111112", "af4111111111111111", "4111111111111111af", "0.4111111111111111"];
         let others = ["+4222222222222", "DE88370400440532013000", "QQ123456C", "GB123456A"];
         for text in cards.into_iter().chain(others).chain(["666-12-3456", "219-00-9999", "2026-12-18"]) {
@@ -282,14 +282,14 @@ mod tests {
     }
 
     #[test]
-    fn allowed_categories_are_not_masked() {
+    fn masker_leaves_allowed_categories_unchanged() {
         let text = "4111111111111111 and 219-09-9999";
         assert_eq!(mask(&[PAYMENT], text), "4111111111111111 and [masked social security number]");
         assert_eq!(mask(&[GOVERNMENT_ID], text), "[masked card] and 219-09-9999");
     }
 
     #[test]
-    fn json_numbers_arrays_and_keys_are_masked() {
+    fn masker_covers_json_numbers_arrays_and_keys() {
         let mut value = json!({"n": 4_111_111_111_111_111_u64, "list": ["219-09-9999", 5], "AB123456C": null});
         assert!(Masker::except([]).mask_json(&mut value));
         let expected = json!({"n": "[masked card]", "list": ["[masked social security number]", 5],

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advance_is_strictly_monotonic() {
+    fn hlc_advance_is_strictly_monotonic() {
         let last = Hlc::new(1_000, u16::MAX);
         assert!(last.advance(Hlc::new(900, 0)) > last);
         assert_eq!(last.advance(Hlc::new(900, 0)), Hlc::new(1_001, 0));

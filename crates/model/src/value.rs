@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn text_json_stringifies_integers_and_times() {
+    fn to_text_json_writes_integers_and_times_as_strings() {
         let time = Value::Time(1_797_555_600_000);
         assert_eq!(
             (time.to_json(), time.to_text_json()),
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn date_accepts_only_plain_iso_days() {
+    fn date_value_accepts_only_yyyy_mm_dd() {
         for (text, days) in [("1970-01-01", 0), ("2026-12-18", 20_805), ("1969-12-31", -1), ("0000-01-01", -719_528)] {
             assert_eq!(parse(Kind::Date, &format!("{text:?}")), Ok(Value::Date(days)), "{text}");
             assert_eq!(Value::Date(days).to_json(), json!(text));
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn decimal_preserves_digits() {
+    fn decimal_value_keeps_its_digits_through_json() {
         for (text, formatted) in
             [("\"12.50\"", "12.50"), ("0.1", "0.1"), ("-3", "-3"), ("1e2", "100.0"), ("\" 7 \"", "7")]
         {
@@ -474,13 +474,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn float_printed_as_integer_is_accepted(float in 1e15..1e17_f64, scale in 0..200) {
+        fn check_float_accepts_large_float_printed_as_integer(float in 1e15..1e17_f64, scale in 0..200) {
             let float = float.trunc() * 2_f64.powi(scale);
             prop_assert_eq!(check_float(&float.to_string()).and(check_float(&format!("{float:.0}"))), Ok(()));
         }
 
         #[test]
-        fn floats_round_trip_bit_for_bit(large in -SAFE_INTEGER_MAX..SAFE_INTEGER_MAX, small in -1.0..1.0_f64, bits: u64) {
+        fn floats_round_trip_through_json_bit_for_bit(large in -SAFE_INTEGER_MAX..SAFE_INTEGER_MAX, small in -1.0..1.0_f64, bits: u64) {
             for number in [large, small, -0.0, f64::from_bits(bits)].into_iter().filter(|number| number.is_finite()) {
                 let Ok(Value::Float(parsed)) = parse(Kind::Float, &format!("{number:?}")) else { panic!("{number}") };
                 prop_assert_eq!(parsed.to_bits(), number.to_bits());
@@ -491,7 +491,7 @@ mod tests {
         }
 
         #[test]
-        fn integers_and_times_round_trip(number: i64) {
+        fn integers_and_times_round_trip_through_json(number: i64) {
             for (kind, value) in [(Kind::Int, Value::Int(number)), (Kind::Time, Value::Time(number))] {
                 prop_assert_eq!(Value::from_json(kind, &value.to_json()), Ok(value.clone()));
                 prop_assert_eq!(Value::from_json(kind, &value.to_text_json()), Ok(value.clone()));

@@ -75,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn join_is_least_upper_bound(a in vector(), b in vector(), other in vector()) {
+        fn version_vector_join_is_least_upper_bound(a in vector(), b in vector(), other in vector()) {
             let mut join = a.clone();
             join.join(&b);
             prop_assert!(join.covers(&a) && join.covers(&b));
@@ -83,7 +83,7 @@ mod tests {
         }
 
         #[test]
-        fn meet_is_greatest_lower_bound(a in vector(), b in vector(), other in vector()) {
+        fn version_vector_meet_is_greatest_lower_bound(a in vector(), b in vector(), other in vector()) {
             let meet = a.meet(&b);
             prop_assert!(a.covers(&meet) && b.covers(&meet));
             prop_assert_eq!(meet.covers(&other), a.covers(&other) && b.covers(&other));

@@ -112,8 +112,8 @@ async fn create_strict_member(node: &Node, template: &Account) -> Result<Caller>
         let account = Account { id: UserId::new(0), login, tenant, grants: Vec::new(), ..template.clone() };
         let attest =
             |name: &str| (name.to_owned(), Attestation { evidence: "on file".into(), until_ms: Some(u64::MAX) });
-        let attested = BTreeMap::from([attest("identity"), attest("nda")]);
-        let profile = Profile { superior: people.first().copied(), attestations: attested, ..Profile::default() };
+        let attestations = BTreeMap::from([attest("identity"), attest("nda")]);
+        let profile = Profile { superior: people.first().copied(), attestations, ..Profile::default() };
         node.propose_control(&ControlCommand::UpsertUser { account, profile, draft: draft() }).await?;
         people.push(node.control().user(name).context("the user is missing")?.id);
     }
@@ -130,28 +130,27 @@ async fn create_strict_member(node: &Node, template: &Account) -> Result<Caller>
         let mut request =
             Some(AccessRequest { group: group.into(), purpose: "work".into(), why: "work".into(), until_ms });
         let mut id = None;
-        let mut seen = None;
+        let mut reviewed_hash = None;
         for (actor, action) in [
             (member, WorkflowAction::Request),
             (superior, WorkflowAction::Approve),
             (cto, WorkflowAction::Approve),
             (owner, WorkflowAction::Grant),
         ] {
-            let order = AccessCommand {
+            let access_command = AccessCommand {
                 tenant,
                 id,
                 request: request.take(),
                 act: action,
                 actor,
                 is_manager: false,
-                reviewed_hash: seen,
+                reviewed_hash,
                 reason: None,
             };
-            let outcome =
-                node.propose_control(&ControlCommand::Access { access_command: order, draft: draft() }).await?;
+            let outcome = node.propose_control(&ControlCommand::Access { access_command, draft: draft() }).await?;
             let ControlOutcome::Access(grant) = outcome else { anyhow::bail!("access is refused: {outcome:?}") };
             id = Some(grant.id);
-            seen = grant.steps.last().map(|step| step.hash);
+            reviewed_hash = grant.steps.last().map(|step| step.hash);
         }
     }
     let now_ms = node.world.clock.wall_ms();
@@ -235,10 +234,10 @@ async fn start_node(folder: &Path) -> Result<RunningNode> {
         timing: consensus::Timing::default(),
         audit_key: keyring::SigningKey::generate(&SystemEntropy),
         settings: TopicSettings {
-            session_ms: 3_600_000,
+            session_lifetime_ms: 3_600_000,
             password_cost: HashCost::Cheap,
             rules: tokio::sync::watch::channel(RuleSnapshot::new(detection::rules::RuleSet::default())).1,
-            addresses: None,
+            country_lookup: None,
             sinks: Vec::new(),
             backup: None,
             blobs: None,

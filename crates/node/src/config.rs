@@ -600,7 +600,7 @@ mod tests {
     use siem::config::DetectionWebhook;
 
     #[test]
-    fn s3_error_names_invalid_key() {
+    fn s3_config_error_mentions_the_invalid_setting() {
         let check =
             |extra: &str| toml::from_str::<S3Config>(&format!("listen = '[::]:7403'\n{extra}")).unwrap().validate();
         assert_eq!(check("url = 'https://s3.example.com'"), Ok(()));
@@ -610,7 +610,7 @@ mod tests {
     }
 
     #[test]
-    fn http_webhook_must_be_loopback() {
+    fn webhook_url_without_tls_must_be_loopback() {
         let is_private =
             |url: &str| DetectionWebhook { url: url.into(), secret: PathBuf::new(), recipient: None }.is_private();
         assert!(["https://example.org/a", "http://127.0.0.1", "http://127.0.0.1:80/a"].into_iter().all(is_private));

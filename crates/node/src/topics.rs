@@ -50,12 +50,12 @@ use tokio::sync::watch;
 #[derive(Clone)]
 pub struct TopicSettings {
     /// The lifetime of sessions in milliseconds.
-    pub session_ms: u64,
+    pub session_lifetime_ms: u64,
     pub password_cost: identity::password::HashCost,
     /// The detection rules, updated when they change.
     pub rules: watch::Receiver<RuleSnapshot>,
     /// The list that locates addresses, if one is configured.
-    pub addresses: Option<Arc<CountryLookup>>,
+    pub country_lookup: Option<Arc<CountryLookup>>,
     /// The sinks that notifications are sent to, until a pipeline starts.
     pub sinks: Vec<Arc<dyn Sink>>,
     /// The destination of the region's backups, if there is one.
@@ -149,13 +149,14 @@ impl Topics {
     }
 
     fn wire(node: &Arc<Node>, settings: &TopicSettings) -> Self {
-        let TopicSettings { session_ms, password_cost, rules, addresses, sinks, backup, blobs, .. } = settings.clone();
+        let TopicSettings { session_lifetime_ms, password_cost, rules, country_lookup, sinks, backup, blobs, .. } =
+            settings.clone();
         let node = || Arc::clone(node);
         let links = Arc::new(ReplicationLinks::default());
         let auditor = Arc::new(Auditor::new(node()));
         let workflow = Arc::new(AccessWorkflow::new(node(), Arc::clone(&auditor)));
         let recordings = Arc::new(Recordings::new(node(), blobs, settings.has_root_key));
-        let search = Arc::new(Search::new(Arc::clone(&recordings), rules.clone(), addresses));
+        let search = Arc::new(Search::new(Arc::clone(&recordings), rules.clone(), country_lookup));
         let incidents = Arc::new(Incidents::new(node(), rules.clone(), Arc::clone(&search), sinks));
         let consumers = SiemConsumers { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
         let backup_retention_ms = backup.as_ref().map(|destination| destination.retention_ms());
@@ -213,7 +214,7 @@ impl Topics {
             settings: settings_service,
             catalog: Arc::new(Catalog::new(node())),
 
-            accounts: Arc::new(Accounts::new(node(), Arc::clone(&workflow), session_ms, password_cost)),
+            accounts: Arc::new(Accounts::new(node(), Arc::clone(&workflow), session_lifetime_ms, password_cost)),
             ingestion,
 
             overview,
@@ -281,12 +282,12 @@ impl Topics {
 
     /// Returns the tasks that one node of the region runs at a time. A real node has none before it knows its settings.
     pub(crate) fn leased_tasks(&self, settings: TopicSettings) -> Vec<Arc<dyn LeasedTask>> {
-        let TopicSettings { rules, addresses, data_dir, .. } = settings;
+        let TopicSettings { rules, country_lookup, data_dir, .. } = settings;
         if data_dir.is_some() && self.settings.applied.lock().is_none() {
             return Vec::new();
         }
         let shard_count = self.node.cluster().detection_shards;
-        let shard = |number| Shard { number, shard_count, rules: rules.clone(), addresses: addresses.clone() };
+        let shard = |number| Shard { number, shard_count, rules: rules.clone(), addresses: country_lookup.clone() };
         let tasks_by_area = [
             (Some(SettingsArea::Pipeline), self.incidents.tasks()),
             (

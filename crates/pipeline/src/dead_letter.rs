@@ -170,11 +170,11 @@ impl LetterFilter {
 #[derive(Debug)]
 pub struct DeadLetterStore {
     folder: PathBuf,
-    keys: FileCipher,
+    cipher: FileCipher,
     max_bytes: u64,
     /// The files by number. The last one is never deleted, so that no id is given twice.
     files: BTreeMap<u64, LetterFile>,
-    lost_files: u64,
+    evicted_file_count: u64,
 }
 
 #[derive(Debug, Default)]
@@ -184,18 +184,18 @@ struct LetterFile {
     tenant: Option<Arc<str>>,
     size_bytes: u64,
     /// The time of each tenant's oldest letter; `None` until the file is read.
-    oldest_ms: Option<BTreeMap<Arc<str>, u64>>,
+    oldest_ms_by_tenant: Option<BTreeMap<Arc<str>, u64>>,
 }
 
 impl DeadLetterStore {
     /// Opens or creates the folder. Truncates an incomplete last line, and encrypts plaintext letters.
-    pub fn open(folder: &Path, keys: &FileCipher, max_bytes: u64) -> io::Result<Self> {
+    pub fn open(folder: &Path, cipher: &FileCipher, max_bytes: u64) -> io::Result<Self> {
         std::fs::create_dir_all(folder.join(REPLAY_FOLDER))?;
         std::fs::create_dir_all(folder.join(OPERATIONS_FOLDER))?;
         let mut files = BTreeMap::new();
         for number in list_files(folder)? {
             let path = file_path(folder, number);
-            let codec = LineCodec::new(keys, number);
+            let codec = LineCodec::new(cipher, number);
             let mut bytes = std::fs::read(&path)?;
             if let Some(encrypted) = codec.encrypt(&bytes) {
                 replace_file(&path, &encrypted)?;
@@ -208,10 +208,15 @@ impl DeadLetterStore {
             let first = bytes.split(|byte| *byte == b'\n').find_map(|line| codec.read(line).ok()?);
             files.insert(
                 number,
-                LetterFile { tenant: first.and_then(|letter| letter.event.tenant), size_bytes, oldest_ms: None },
+                LetterFile {
+                    tenant: first.and_then(|letter| letter.event.tenant),
+                    size_bytes,
+                    oldest_ms_by_tenant: None,
+                },
             );
         }
-        let mut store = Self { folder: folder.to_owned(), keys: keys.clone(), max_bytes, files, lost_files: 0 };
+        let mut store =
+            Self { folder: folder.to_owned(), cipher: cipher.clone(), max_bytes, files, evicted_file_count: 0 };
         store.prune()?;
         store.compact_removed_ids()?;
         Ok(store)
@@ -231,7 +236,7 @@ impl DeadLetterStore {
             file.size_bytes += lines.len() as u64;
             // Invalidates the cached times if this is the tenant's first letter in the file, so that expiry reads it
             // again.
-            file.oldest_ms.take_if(|oldest_by_tenant| {
+            file.oldest_ms_by_tenant.take_if(|oldest_by_tenant| {
                 tenant.as_ref().is_some_and(|tenant| !oldest_by_tenant.contains_key(tenant))
             });
             out.write_all(&lines).and_then(|()| out.sync_data())
@@ -267,7 +272,7 @@ impl DeadLetterStore {
 
     /// Encodes letters as lines of the file `number`, which determines the key.
     fn encode_lines(&self, number: u64, letters: &[&DeadLetter]) -> io::Result<Vec<u8>> {
-        let codec = LineCodec::new(&self.keys, number);
+        let codec = LineCodec::new(&self.cipher, number);
         let mut lines = Vec::new();
         letters.iter().try_for_each(|letter| codec.write(&mut lines, letter))?;
         Ok(lines)
@@ -277,14 +282,14 @@ impl DeadLetterStore {
     pub fn expire(&mut self, cutoff_ms: impl Fn(&str) -> u64) -> io::Result<()> {
         for (number, file) in &mut self.files {
             if file
-                .oldest_ms
+                .oldest_ms_by_tenant
                 .as_ref()
                 .is_some_and(|oldest_by_tenant| oldest_by_tenant.iter().all(|(tenant, ms)| *ms >= cutoff_ms(tenant)))
             {
                 continue;
             }
             let path = file_path(&self.folder, *number);
-            let codec = LineCodec::new(&self.keys, *number);
+            let codec = LineCodec::new(&self.cipher, *number);
             let mut retained = Vec::new();
             let mut expired = Vec::new();
             let mut oldest_ms = BTreeMap::new();
@@ -305,18 +310,18 @@ impl DeadLetterStore {
                 retained.extend(text);
             }
             if !expired.is_empty() {
-                drop_letters(&self.folder, &self.keys, &expired, "holdfast:retention")?;
+                drop_letters(&self.folder, &self.cipher, &expired, "holdfast:retention")?;
                 replace_file(&path, &retained)?;
                 file.size_bytes = retained.len() as u64;
             }
-            file.oldest_ms = Some(oldest_ms);
+            file.oldest_ms_by_tenant = Some(oldest_ms);
         }
         Ok(())
     }
 
     /// Returns the number of files deleted at the size limit since the folder was opened.
-    pub fn lost_files(&self) -> u64 {
-        self.lost_files
+    pub fn evicted_file_count(&self) -> u64 {
+        self.evicted_file_count
     }
 
     /// Returns the size on disk, in bytes.
@@ -351,7 +356,7 @@ impl DeadLetterStore {
             }
             self.files.remove(&number);
             std::fs::remove_file(file_path(&self.folder, number))?;
-            self.lost_files += 1;
+            self.evicted_file_count += 1;
         }
         Ok(())
     }
@@ -361,13 +366,13 @@ impl DeadLetterStore {
 ///
 /// # Errors
 /// An I/O error, or they are encrypted and there is no key.
-pub fn list(folder: &Path, keys: &FileCipher) -> io::Result<(Vec<(LetterId, DeadLetter)>, u64)> {
+pub fn list(folder: &Path, cipher: &FileCipher) -> io::Result<(Vec<(LetterId, DeadLetter)>, u64)> {
     let removed = read_removed_ids(folder)?;
     let mut letters = Vec::new();
     let mut unreadable = 0;
     for number in list_files(folder)? {
         let mut reader = BufReader::new(File::open(file_path(folder, number))?);
-        let codec = LineCodec::new(keys, number);
+        let codec = LineCodec::new(cipher, number);
         for line in 1.. {
             let Some(text) = next_line(&mut reader)? else { break };
             let id = LetterId { file: number, line };
@@ -415,7 +420,7 @@ fn next_line(reader: &mut impl io::BufRead) -> io::Result<Option<Vec<u8>>> {
 /// Writes an operation to `acts/`. Callers do this before they execute it.
 fn record_operation(
     folder: &Path,
-    keys: &FileCipher,
+    cipher: &FileCipher,
     kind: LetterOperationKind,
     user: &str,
     ids: &[LetterId],
@@ -428,7 +433,7 @@ fn record_operation(
     // Letters are dropped or replayed once, but shown to several people, whose records must not replace each other.
     let suffix = if kind == LetterOperationKind::View { format!("-{}", std::process::id()) } else { String::new() };
     let name = format!("{}-{first}{suffix}", kind.name());
-    replace_file(&operations_folder.join(format!("{name}.json")), &keys.seal(serde_json::to_vec(&operation)?))
+    replace_file(&operations_folder.join(format!("{name}.json")), &cipher.seal(serde_json::to_vec(&operation)?))
 }
 
 /// Creates or replaces a file atomically.
@@ -441,12 +446,12 @@ fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Returns the operations that are not in the audit log yet, with their files.
-pub fn pending_operations(folder: &Path, keys: &FileCipher) -> io::Result<Vec<(PathBuf, LetterOperation)>> {
+pub fn pending_operations(folder: &Path, cipher: &FileCipher) -> io::Result<Vec<(PathBuf, LetterOperation)>> {
     let mut operations = Vec::new();
     for entry in std::fs::read_dir(folder.join(OPERATIONS_FOLDER))? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "json")
-            && let Ok(operation) = serde_json::from_slice(&keys.unseal(std::fs::read(&path)?)?)
+            && let Ok(operation) = serde_json::from_slice(&cipher.unseal(std::fs::read(&path)?)?)
         {
             operations.push((path, operation));
         }
@@ -455,14 +460,19 @@ pub fn pending_operations(folder: &Path, keys: &FileCipher) -> io::Result<Vec<(P
 }
 
 /// Records that letters are shown. The caller must not show them if this fails.
-pub fn record_view(folder: &Path, keys: &FileCipher, letters: &[(LetterId, DeadLetter)], user: &str) -> io::Result<()> {
+pub fn record_view(
+    folder: &Path,
+    cipher: &FileCipher,
+    letters: &[(LetterId, DeadLetter)],
+    user: &str,
+) -> io::Result<()> {
     let ids: Vec<LetterId> = letters.iter().map(|(id, _)| *id).collect();
-    record_operation(folder, keys, LetterOperationKind::View, user, &ids)
+    record_operation(folder, cipher, LetterOperationKind::View, user, &ids)
 }
 
 /// Drops letters.
-pub fn drop_letters(folder: &Path, keys: &FileCipher, ids: &[LetterId], user: &str) -> io::Result<()> {
-    record_operation(folder, keys, LetterOperationKind::Drop, user, ids)?;
+pub fn drop_letters(folder: &Path, cipher: &FileCipher, ids: &[LetterId], user: &str) -> io::Result<()> {
+    record_operation(folder, cipher, LetterOperationKind::Drop, user, ids)?;
     mark_removed(folder, ids)
 }
 
@@ -476,11 +486,11 @@ fn mark_removed(folder: &Path, ids: &[LetterId]) -> io::Result<()> {
 
 /// Hands letters to the node, so that the component that failed processes them again, and drops them here. Samples
 /// stay. Returns the number of letters handed over.
-pub fn replay(folder: &Path, keys: &FileCipher, letters: &[(LetterId, DeadLetter)], user: &str) -> io::Result<usize> {
+pub fn replay(folder: &Path, cipher: &FileCipher, letters: &[(LetterId, DeadLetter)], user: &str) -> io::Result<usize> {
     let replayable: Vec<_> = letters.iter().filter(|(_, letter)| !letter.is_sample).collect();
     let Some((first, _)) = replayable.first() else { return Ok(0) };
     let ids: Vec<LetterId> = replayable.iter().map(|(id, _)| *id).collect();
-    record_operation(folder, keys, LetterOperationKind::Replay, user, &ids)?;
+    record_operation(folder, cipher, LetterOperationKind::Replay, user, &ids)?;
     let mut lines = Vec::new();
     for (_, letter) in &replayable {
         serde_json::to_writer(&mut lines, letter).map_err(io::Error::other)?;
@@ -488,7 +498,7 @@ pub fn replay(folder: &Path, keys: &FileCipher, letters: &[(LetterId, DeadLetter
     }
     let replay_folder = folder.join(REPLAY_FOLDER);
     std::fs::create_dir_all(&replay_folder)?;
-    replace_file(&replay_folder.join(format!("{first}.ndjson")), &keys.seal(lines))?;
+    replace_file(&replay_folder.join(format!("{first}.ndjson")), &cipher.seal(lines))?;
     // Last, so that a crash in between duplicates letters instead of losing them.
     mark_removed(folder, &ids)?;
     Ok(ids.len())
@@ -503,7 +513,7 @@ pub struct ReplayFile {
 }
 
 /// Returns the files that wait for replay with their letters, sorted by name.
-pub fn pending_replays(folder: &Path, keys: &FileCipher) -> io::Result<Vec<(PathBuf, ReplayFile)>> {
+pub fn pending_replays(folder: &Path, cipher: &FileCipher) -> io::Result<Vec<(PathBuf, ReplayFile)>> {
     let mut paths: Vec<PathBuf> = Vec::new();
     for entry in std::fs::read_dir(folder.join(REPLAY_FOLDER))? {
         let path = entry?.path();
@@ -514,7 +524,7 @@ pub fn pending_replays(folder: &Path, keys: &FileCipher) -> io::Result<Vec<(Path
     paths.sort();
     let mut files = Vec::new();
     for path in paths {
-        let text = keys.unseal(std::fs::read(&path)?)?;
+        let text = cipher.unseal(std::fs::read(&path)?)?;
         let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
         let mut replay = ReplayFile::default();
         for line in lines {
@@ -561,8 +571,8 @@ mod tests;
 struct LineCodec(Option<RecordCipher>);
 
 impl LineCodec {
-    fn new(files: &FileCipher, number: u64) -> Self {
-        Self(files.record_cipher(&format!("dead letters {number}")))
+    fn new(cipher: &FileCipher, number: u64) -> Self {
+        Self(cipher.record_cipher(&format!("dead letters {number}")))
     }
 
     /// Appends a letter with its newline.
@@ -574,7 +584,7 @@ impl LineCodec {
 
     fn write_text(&self, out: &mut Vec<u8>, text: &[u8]) {
         match &self.0 {
-            Some(records) => out.extend_from_slice(STANDARD.encode(records.seal(0, text)).as_bytes()),
+            Some(record_cipher) => out.extend_from_slice(STANDARD.encode(record_cipher.seal(0, text)).as_bytes()),
             None => out.extend_from_slice(text),
         }
         out.push(b'\n');
@@ -591,8 +601,8 @@ impl LineCodec {
         let Some(sealed) = STANDARD.decode(line).ok().filter(|sealed| RecordCipher::looks_sealed(sealed)) else {
             return Ok(None);
         };
-        let records = self.0.as_ref().ok_or_else(missing_key_error)?;
-        Ok(records.open(0, &sealed).ok().and_then(|text| serde_json::from_slice(&text).ok()))
+        let record_cipher = self.0.as_ref().ok_or_else(missing_key_error)?;
+        Ok(record_cipher.open(0, &sealed).ok().and_then(|text| serde_json::from_slice(&text).ok()))
     }
 
     /// Returns a plaintext file with all lines encrypted; `None` if it is encrypted already or there is no key.

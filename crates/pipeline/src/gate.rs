@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn gated_sink_waits_then_fails_temporarily() {
+    async fn gated_sink_delivers_only_while_gate_is_open() {
         let gate = Gate::new(ExposureGateState::Undecided);
         let sink = gate.wrap_sink(Arc::new(AcceptingSink));
         assert_eq!(sink.deliver(&[]).now_or_never(), None);
@@ -194,7 +194,7 @@ mod tests {
         let ctx = SourceContext {
             clock: Arc::new(FrozenClock),
             folder: ".".into(),
-            files,
+            cipher: files,
             counters: Arc::default(),
             shutdown: Default::default(),
         };

@@ -26,12 +26,12 @@ impl LoadStatus {
 #[derive(Clone)]
 pub struct LastGoodStore {
     folder: PathBuf,
-    files: FileCipher,
+    cipher: FileCipher,
 }
 
 impl LastGoodStore {
-    pub fn new(folder: PathBuf, files: FileCipher) -> Self {
-        Self { folder, files }
+    pub fn new(folder: PathBuf, cipher: FileCipher) -> Self {
+        Self { folder, cipher }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -41,10 +41,10 @@ impl LastGoodStore {
     pub fn read(&self, name: &str) -> Option<Vec<u8>> {
         let stored = std::fs::read(self.path(name)).ok()?;
         let stored_bytes = stored.len();
-        let unsealed = self.files.unseal(stored);
+        let unsealed = self.cipher.unseal(stored);
         let content = unsealed.inspect_err(|error| tracing::warn!(name, %error, "cannot read last good copy")).ok()?;
         // Unsealing removed nothing, so the copy is plaintext from before the node had a key. Saving encrypts it.
-        if self.files.key().is_some() && content.len() == stored_bytes {
+        if self.cipher.key().is_some() && content.len() == stored_bytes {
             self.save(name, content.clone());
         }
         Some(content)
@@ -62,7 +62,7 @@ impl LastGoodStore {
         let path = self.path(name);
         let temporary = path.with_extension("new");
         let mut file = File::create(&temporary)?;
-        file.write_all(&self.files.seal(content))?;
+        file.write_all(&self.cipher.seal(content))?;
         file.sync_all()?;
         std::fs::rename(&temporary, path)?;
         File::open(&self.folder)?.sync_all()

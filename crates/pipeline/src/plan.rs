@@ -22,7 +22,7 @@ pub struct Plan {
     sources: BTreeMap<Arc<str>, Vec<Consumer>>,
     sinks: Vec<Arc<str>>,
     /// For each source, whether more than one path leads to each sink, indexed like `sinks`.
-    forked: BTreeMap<Arc<str>, Vec<bool>>,
+    has_multiple_paths: BTreeMap<Arc<str>, Vec<bool>>,
 }
 
 struct TransformStep {
@@ -126,19 +126,21 @@ impl Plan {
         let builtin = BUILTIN_SOURCES.into_iter().map(Arc::from);
         let names = builtin.chain(topology.sources.iter().map(|source| Arc::clone(&source.name)));
         let sources = names.map(|name| (name, Vec::new())).collect();
-        let mut plan = Self { steps, sources, sinks, forked: BTreeMap::new() };
+        let mut plan = Self { steps, sources, sinks, has_multiple_paths: BTreeMap::new() };
         for (target, inputs) in targets {
             for input in inputs {
                 plan.connect(topology, input, target);
             }
         }
-        let forked = |(name, targets): (&Arc<str>, &Vec<Consumer>)| (Arc::clone(name), plan.find_forks(targets));
-        plan.forked = plan.sources.iter().map(forked).collect();
+        let forked = |(name, targets): (&Arc<str>, &Vec<Consumer>)| {
+            (Arc::clone(name), plan.find_sinks_with_multiple_paths(targets))
+        };
+        plan.has_multiple_paths = plan.sources.iter().map(forked).collect();
         Ok(plan)
     }
 
     /// Returns for each sink whether more than one path leads from `from` to it.
-    fn find_forks(&self, from: &[Consumer]) -> Vec<bool> {
+    fn find_sinks_with_multiple_paths(&self, from: &[Consumer]) -> Vec<bool> {
         let mut step_paths = vec![0_u64; self.steps.len()];
         let mut sink_paths = vec![0_u64; self.sinks.len()];
         let mut add_paths = |target: &Consumer, paths: u64, step_paths: &mut [u64]| {
@@ -253,7 +255,7 @@ impl Plan {
         }
         // Collects the arrivals. At a sink with several paths, the path is appended to the name of each stream.
         let forked = match entry {
-            EntryPoint::After(source) => self.forked.get(source).map_or(&[][..], Vec::as_slice),
+            EntryPoint::After(source) => self.has_multiple_paths.get(source).map_or(&[][..], Vec::as_slice),
             EntryPoint::Before(_) => &[],
         };
         for (index, (name, records)) in self.sinks.iter().zip(sinks).enumerate() {

@@ -166,13 +166,13 @@ const CLASS_FIELDS: [(&str, &[u32]); 7] = [
 fn to_ocsf(fields: &Fields) -> Map<String, Value> {
     let mut body = nest_fields(fields);
     let Some(class) = body.get("class_uid").and_then(Value::as_u64) else { return body };
-    let is_known = CLASSES.iter().any(|schema| u64::from(schema.uid) == class);
+    let is_known_class = CLASSES.iter().any(|schema| u64::from(schema.uid) == class);
     for (name, classes) in CLASS_FIELDS {
         let is_defined = classes.iter().any(|uid| u64::from(*uid) == class);
         // A field stays if the class defines it and it is not a plain string, which is the log source's own name and
         // not the OCSF object. Of a class that is not in `CLASSES`, only `logsource` moves.
         let is_plain = body.get(name).is_some_and(Value::is_string);
-        if is_defined && !is_plain || !is_known && name != "logsource" {
+        if is_defined && !is_plain || !is_known_class && name != "logsource" {
             continue;
         }
         if let Some(value) = body.remove(name)
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn dotted_names_nest_without_losing_conflicts() {
+    fn nesting_dotted_field_names_keeps_conflicting_fields() {
         let flat = fields(&[("a", json!(1)), ("a.b", json!(2)), ("c.d.e", json!(3)), ("c.f", json!(4))]);
         let object = Value::Object(nest_fields(&flat));
         assert_eq!(object, json!({"a": 1, "a.b": 2, "c": {"d": {"e": 3}, "f": 4}}));
@@ -326,7 +326,7 @@ mod tests {
             prop_assert_eq!(decoded, record);
         }
         #[test]
-        fn nesting_arbitrary_names_never_panics(names in proptest::collection::btree_set("[a.]{0,6}", 0..12)) {
+        fn nesting_arbitrary_field_names_never_panics(names in proptest::collection::btree_set("[a.]{0,6}", 0..12)) {
             let flat: Fields = names.into_iter().map(|name| (name, json!(1))).collect();
             prop_assert!(nest_fields(&flat).len() <= flat.len());
         }

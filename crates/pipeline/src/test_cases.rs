@@ -54,14 +54,14 @@ impl TopologyTest {
         // Conditions can read the fields of alerts and incidents, which are JSON objects, as they do in notifications.
         let is_notification = [ALERTS, INCIDENTS].contains(&&*self.input);
         let mut records = Vec::new();
-        let mut splitter = RepeatExpander::default();
+        let mut expander = RepeatExpander::default();
         let lines = match source.map(|source| &source.config) {
             Some(SourceConfig::File(file)) => file.join_lines(&self.lines),
             _ => self.lines.clone(),
         };
         for line in &lines {
             // As in a real source, a line may give several events: a JSON list, or a repeated syslog message.
-            splitter.for_each_event(kind, line.clone().into(), |raw| {
+            expander.for_each_event(kind, line.clone().into(), |raw| {
                 records.push(Record {
                     source: kind,
                     received_ms: self.received_ms,
@@ -75,13 +75,13 @@ impl TopologyTest {
         let Some(mut output) = plan.run(&EntryPoint::After(Arc::clone(&self.input)), records) else {
             return vec![format!("there is no source '{}'", self.input)];
         };
-        dead_letter_invalid(&mut output);
+        reject_invalid_detector_events(&mut output);
         let mut differences = Vec::new();
         let empty = Vec::new();
         for sink in plan.sinks() {
             let arrived = output.by_sink.get(sink).unwrap_or(&empty);
             match self.expect.get(sink) {
-                Some(expected) => compare(sink, expected, arrived, &mut differences),
+                Some(expected) => compare_sink_output(sink, expected, arrived, &mut differences),
                 None if arrived.is_empty() => {}
                 None => differences.push(format!("{sink}: {} events arrived, none were expected", arrived.len())),
             }
@@ -98,7 +98,7 @@ impl TopologyTest {
 }
 
 /// Turns events that detection would reject into dead letters. `DETECTOR` is the built-in sink that detection reads.
-fn dead_letter_invalid(output: &mut PlanOutput) {
+fn reject_invalid_detector_events(output: &mut PlanOutput) {
     let Some(arrived) = output.by_sink.get_mut(DETECTOR) else { return };
     for record in std::mem::take(arrived) {
         match validate(&record) {
@@ -110,9 +110,9 @@ fn dead_letter_invalid(output: &mut PlanOutput) {
 
 /// Gives a record the fields that rules see in it.
 fn with_detector_fields(record: Record) -> Record {
-    let Ok((_, event, unread)) = record.to_event() else { return record };
+    let Ok((_, event, missing_parts)) = record.to_event() else { return record };
     let time_ms = event.time_ms;
-    let mut fields = event_fields(event, unread);
+    let mut fields = event_fields(event, missing_parts);
     fields.entry("time".to_owned()).or_insert(time_ms.into());
     Record { fields: Some(fields), ..record }
 }
@@ -123,7 +123,7 @@ fn json_fields(line: &str) -> Option<Fields> {
     Some(fields)
 }
 
-fn compare(sink: &str, expected: &[Map<String, Value>], arrived: &[Record], differences: &mut Vec<String>) {
+fn compare_sink_output(sink: &str, expected: &[Map<String, Value>], arrived: &[Record], differences: &mut Vec<String>) {
     if expected.len() != arrived.len() {
         differences.push(format!("{sink}: {} events arrived, {} were expected", arrived.len(), expected.len()));
     }

@@ -23,8 +23,8 @@ pub(crate) fn validate_and_observe(
 ) -> Result<(RawEvent, MissingParts), DeadLetterReason> {
     let result = record.to_event();
     observe(result.as_ref().ok().map(|(_, event, _)| event));
-    let (raw, _, unread) = result?;
-    Ok((raw, unread))
+    let (raw, _, missing_parts) = result?;
+    Ok((raw, missing_parts))
 }
 
 /// Returns the name of the source that received a record. It is part of the stream's name: `NODE.SOURCE@…` or
@@ -66,15 +66,15 @@ mod tests {
     }
 
     #[test]
-    fn missing_host_defaults_to_sender_address() {
+    fn missing_syslog_host_defaults_to_sender_address() {
         let host_and_missing_time = |stream: &str, line: &str| {
             let position = Some(events::Position { stream: stream.into(), sequence: 7 });
             let bytes = line.to_owned().into();
             let raw = RawEvent { source: SourceKind::Syslog, received_ms: 1_781_489_104_000, position, bytes };
-            let (raw, unread) = validate(&Record::from(raw)).unwrap();
+            let (raw, missing_parts) = validate(&Record::from(raw)).unwrap();
             let event = events::normalise::normalise(&raw).unwrap();
             assert_eq!(event.raw, line);
-            (event.text("device.hostname").map(str::to_owned), unread.time)
+            (event.text("device.hostname").map(str::to_owned), missing_parts.time)
         };
         let host = |name: &str| Some(name.to_owned());
         assert_eq!(host_and_missing_time("eu-1.udp@5/192.0.2.7", "<14>up"), (host("192.0.2.7"), true));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn source_name_comes_from_stream() {
+    fn source_name_is_parsed_from_stream_name() {
         for stream in ["eu-1.pbx@5/192.0.2.7#parse.rest", "eu-1.pbx@5/2001:db8::7", "request:pbx@0a1b"] {
             let position = Some(events::Position { stream: stream.into(), sequence: 7 });
             assert_eq!(source_name(&Record { position, ..record(SourceKind::Syslog, "x") }), Some("pbx"), "{stream}");

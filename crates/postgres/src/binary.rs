@@ -185,7 +185,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn binary_encoding_matches_postgresql() {
+    fn binary_value_encoding_matches_postgresql() {
         for (oid, text, bytes) in [
             (types::NUMERIC, "-12345.060", "0003000140000003000109290258"),
             (types::NUMERIC, "0.00001", "0001fffe0000000503e8"),
@@ -202,7 +202,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numerics_round_trip(text in r"-?[1-9][0-9]{0,12}(\.[0-9]{1,12})?|0\.0{0,9}[0-9]") {
+        fn numeric_values_survive_binary_encoding_and_decoding(text in r"-?[1-9][0-9]{0,12}(\.[0-9]{1,12})?|0\.0{0,9}[0-9]") {
             prop_assert_eq!(decode(types::NUMERIC, &encode(types::NUMERIC, &text).unwrap()), Some(text));
         }
     }

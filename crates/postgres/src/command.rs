@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_fail_with_read_only_error() {
+    fn sql_write_statements_fail_with_read_only_error() {
         for sql in [
             "/* a */ Insert into calls values (1)",
             "WITH gone AS (DELETE FROM calls RETURNING *) SELECT * FROM gone",
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn stronger_isolation_is_refused() {
+    fn isolation_levels_above_read_committed_are_rejected() {
         assert_eq!(sqlstate_of("BEGIN ISOLATION LEVEL READ COMMITTED, READ ONLY"), "");
         for sql in ["BEGIN READ ONLY ISOLATION LEVEL SERIALIZABLE", "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ"] {
             assert_eq!(sqlstate_of(sql), NOT_SUPPORTED, "{sql}");

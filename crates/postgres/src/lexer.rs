@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_unquoted_semicolon_ends_statement() {
+    fn sql_splitter_ignores_semicolons_in_quotes_and_comments() {
         let first = r#"SELECT ';''a', E'\';', "a;", $x$;$$;$x$ /* ; /* ; */ ; */ -- ;"#.to_owned() + "\n";
         let text = format!("{first};; SELECT $12; -- end");
         let result = split_statements(&text);

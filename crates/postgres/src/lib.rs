@@ -40,17 +40,17 @@ pub fn serve(
 ) -> BoxFuture<'static, ()> {
     let mut tls = tls.clone();
     tls.alpn_protocols = vec![b"postgresql".to_vec()];
-    let port = Arc::new(PostgresServer {
+    let server = Arc::new(PostgresServer {
         tls: Arc::new(tls).into(),
         gateway,
         router,
         limits: Default::default(),
         cancel_registry: Arc::default(),
     });
-    run(listener, port, stop.boxed()).boxed()
+    run(listener, server, stop.boxed()).boxed()
 }
 
-async fn run(listener: StreamListener, port: Arc<PostgresServer>, mut stop: BoxFuture<'static, ()>) {
+async fn run(listener: StreamListener, server: Arc<PostgresServer>, mut stop: BoxFuture<'static, ()>) {
     let (stop_sender, stopped) = watch::channel(());
     let mut connections = JoinSet::new();
     loop {
@@ -60,7 +60,7 @@ async fn run(listener: StreamListener, port: Arc<PostgresServer>, mut stop: BoxF
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
             accepted = listener.accept() => accepted,
         };
-        connections.spawn(Arc::clone(&port).serve(stream, admission, stopped.clone()));
+        connections.spawn(Arc::clone(&server).serve(stream, admission, stopped.clone()));
     }
     drop((listener, stop_sender));
     let _ = tokio::time::timeout(SHUTDOWN_TIME_MAX, async { while connections.join_next().await.is_some() {} }).await;
@@ -88,12 +88,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(prop_oneof![0..4_u8, any::<u8>()], 0..48)) {
+        fn postgres_parsers_never_panic_on_arbitrary_bytes(bytes in prop::collection::vec(prop_oneof![0..4_u8, any::<u8>()], 0..48)) {
             super::fuzz_parsers(&bytes);
         }
 
         #[test]
-        fn arbitrary_statements_never_panic(text in r#"(set |show |begin |time zone |local |to |E?'|\$\w?\$?|/\*|\*/|--|[-+;,="\\0-9:. é]){0,12}"#) {
+        fn postgres_parsers_never_panic_on_arbitrary_statements(text in r#"(set |show |begin |time zone |local |to |E?'|\$\w?\$?|/\*|\*/|--|[-+;,="\\0-9:. é]){0,12}"#) {
             super::fuzz_parsers(text.as_bytes());
         }
     }

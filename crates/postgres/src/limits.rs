@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tenant_at_limit_does_not_block_others() {
+    fn tenant_at_postgres_limits_does_not_block_other_tenants() {
         let limits = PortLimits::default();
         let mut connections: Vec<ConnectionQuota> = std::iter::from_fn(|| limits.admit("acme").ok()).collect();
         assert_eq!(connections.len(), TENANT_CONNECTIONS_MAX);

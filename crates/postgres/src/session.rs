@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_follow_transactions() {
+    fn session_settings_respect_commit_rollback_and_set_local() {
         assert_eq!(application_name_after("BEGIN; SET NAME a; SET LOCAL NAME b"), "b");
         assert_eq!(application_name_after("BEGIN; SET NAME a; SET LOCAL NAME b; COMMIT"), "a");
         assert_eq!(application_name_after("SET NAME a; BEGIN; SET NAME b; ROLLBACK; SET LOCAL NAME c"), "a");

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offset_signs_follow_postgresql() {
+    fn time_zone_offsets_use_postgresql_sign_convention() {
         let zones = [("-7", "-07:00"), ("2", "+02:00"), ("+02:00", "-02:00"), ("GMT-05:30", "+05:30"), ("utc", "UTC")];
         for (input, expected) in zones {
             let mut settings = Settings::default();
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn startup_options_become_settings() {
+    fn postgres_startup_options_are_parsed_into_session_settings() {
         let options = [("options".to_owned(), r"-c statement_timeout=5s --application-name=a\ b".to_owned())];
         let settings = Settings::from_startup(&options.into()).unwrap();
         assert_eq!((settings.timeout_ms(), settings.get("application_name")), (Some(5_000), Some("a b")));

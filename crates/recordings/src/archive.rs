@@ -150,7 +150,7 @@ impl ArchiveHead {
     }
 
     /// Returns whether the archive has the events from before the region began it, as far as they still exist.
-    pub const fn has_inherited(&self) -> bool {
+    pub const fn has_imported_node_archives(&self) -> bool {
         self.inherited_since_ms.is_some()
     }
 }
@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_id_encodes_hash_count_and_minute() {
+    fn archive_file_id_encodes_hash_event_count_and_time() {
         let label = FileLabel(FileLabel::encode(&[7; 32], 50_000, 1_795_467_659_999));
         assert_eq!((label.rows(), label.written_ms()), (50_000, 1_795_467_600_000));
         assert!(label.matches_hash(&[7; 32]) && !label.matches_hash(&[8; 32]));

@@ -122,7 +122,7 @@ fn event_view(
 ) -> Option<RecordingChange> {
     let FeedEvent { kind, id, added } = event;
     let changed_ms = header.hlc.wall_ms();
-    let (name, shown) = match (added, current) {
+    let (name, visible_version) = match (added, current) {
         (None, _) | (_, Some(Row::Erasing(..))) => (None, None),
         (Some(added), _) if rows.is_restricted(&added) => return None,
         (Some(added), Some(Row::Version(current))) => (Some(added.name), Some(current)),
@@ -132,7 +132,7 @@ fn event_view(
         id: format!("{}-{}", header.origin, header.sequence),
         name,
         region: rows.node.region_name(header.origin.region),
-        ..new_change(rows, (kind, id, changed_ms), shown)
+        ..new_change(rows, (kind, id, changed_ms), visible_version)
     })
 }
 
@@ -147,9 +147,9 @@ fn restriction_view(rows: &BucketRows<'_>, at_ms: u64, version: Version) -> Reco
 fn new_change(
     rows: &BucketRows<'_>,
     (kind, id, changed_ms): (Kind, Id, u64),
-    shown: Option<Version>,
+    visible_version: Option<Version>,
 ) -> RecordingChange {
-    let content = shown.as_ref().and_then(Version::content);
+    let content = visible_version.as_ref().and_then(Version::content);
     RecordingChange {
         id: format!("{id}-{changed_ms}"),
         kind,
@@ -157,7 +157,7 @@ fn new_change(
         size: content.map(|content| content.size),
         content_type: content.and_then(|content| content.metadata.headers.get("content-type").cloned()),
         metadata: content.map(|content| content.metadata.user.clone()),
-        name: shown.map(|version| version.name),
+        name: visible_version.map(|version| version.name),
         region: rows.node.region.name.clone(),
         changed_ms,
     }

@@ -362,7 +362,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn index_sorts_long_names_like_s3(
+        fn bucket_index_sorts_long_names_like_s3(
             prefix_length in 0..1_020_usize, left in "[\u{1}a/é]{0,2}", right in "[\u{1}a/é]{0,2}", orders: (u64, u64),
         ) {
             let left = "x".repeat(prefix_length) + &left;
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn largest_version_fits_one_transaction_and_overwrites_cleanly() {
+    fn largest_version_row_fits_one_transaction_and_can_be_replaced() {
         let parts = (1..=10_000).map(|number| PartRef { id: Id([9; 16]), number, size: 5 << 30 }).collect();
         let Row::Version(version) = marker(&"x".repeat(1_024), 1) else { unreachable!() };
         let metadata = Metadata::default();

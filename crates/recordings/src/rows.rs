@@ -103,37 +103,37 @@ pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
 }
 
 /// Returns a read index, waiting for an election if necessary. Failing at once would waste the bytes of an upload.
-async fn read_index(data: &DataGroup) -> Option<u64> {
-    replica::node::retry_during_election(|| data.group.read_index()).await
+async fn read_index(data_group: &DataGroup) -> Option<u64> {
+    replica::node::retry_during_election(|| data_group.group.read_index()).await
 }
 
 impl RowQuery {
     /// With `is_current`, this node is known to have all that the region had acknowledged when the request began.
     async fn run(&self, node: &Node, is_current: bool) -> Result<Vec<ReadResult>, String> {
-        let data = node.tenant_group(self.tenant);
-        let placement = node.tenant_location(self.tenant);
+        let data_group = node.tenant_group(self.tenant);
+        let location = node.tenant_location(self.tenant);
         if !node.serves(self.tenant) {
             return Err(TENANT_MOVING.into());
         }
         if !is_current {
-            let index = read_index(data).await.ok_or("no majority of the group can be reached")?;
-            wait_for_index(data, index).await.map_err(|problem| problem.to_string())?;
+            let index = read_index(data_group).await.ok_or("no majority of the group can be reached")?;
+            wait_for_index(data_group, index).await.map_err(|problem| problem.to_string())?;
         }
         if !self.seen.is_empty() && !node.wait_for_version(self.tenant, &self.seen, CONSISTENCY_TIMEOUT).await {
             return Err("this region has not caught up with the tenant's other regions".into());
         }
         let read = || -> std::io::Result<Vec<ReadResult>> {
-            self.selects.iter().map(|select| data.machine.read_local(self.tenant, self.table, select)).collect()
+            self.selects.iter().map(|select| data_group.machine.read_local(self.tenant, self.table, select)).collect()
         };
         let is_index_missing =
             |result: &std::io::Result<_>| result.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
         let mut result = read();
         if is_index_missing(&result) {
-            wait_until(&data.machine, INDEX_TIMEOUT, || !is_index_missing(&read())).await;
+            wait_until(&data_group.machine, INDEX_TIMEOUT, || !is_index_missing(&read())).await;
             result = read();
         }
         match result {
-            _ if node.tenant_location(self.tenant) != placement => Err(TENANT_MOVING.into()),
+            _ if node.tenant_location(self.tenant) != location => Err(TENANT_MOVING.into()),
             Ok(result) => Ok(result),
             Err(error) if error.kind() == ErrorKind::NotFound => Err("the bucket is not ready in this region".into()),
             Err(error) if error.kind() == machine::partitions::MOVED => Err(TENANT_MOVING.into()),

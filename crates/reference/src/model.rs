@@ -58,7 +58,7 @@ impl TenantModel {
         self.loss_count += 1;
         self.has_lost_history = true;
         self.applied.remove(&region);
-        self.shown.remove(&region);
+        self.shown_writes.remove(&region);
         for (id, write) in self.writes.iter_mut().enumerate() {
             let is_elsewhere = write.is_remote || self.applied.values().any(|applied| applied.contains(id));
             write.may_be_lost |= write.region.is_none_or(|write_region| write_region == region) && !is_elsewhere;
@@ -91,7 +91,7 @@ impl TenantModel {
         self.recordings.clear_region_knowledge();
         self.left_regions.extend(left_regions);
         self.applied.retain(|region, _| !left_regions.contains(region));
-        self.shown.retain(|region, _| !left_regions.contains(region));
+        self.shown_writes.retain(|region, _| !left_regions.contains(region));
     }
 
     /// Returns the writes that every region must have once all have caught up.

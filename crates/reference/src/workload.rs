@@ -189,7 +189,7 @@ impl Workload {
             let mut model = tenant.model.lock();
             model.lose_region(region);
             for table in model.tables.iter_mut().filter(|_| ROLLBACK_SEEDS.contains(&self.run.swarm.seed)) {
-                table.versions.retain(|node, _| node.region != region);
+                table.node_versions.retain(|node, _| node.region != region);
             }
         }
     }

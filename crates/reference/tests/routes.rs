@@ -206,7 +206,7 @@ fn documented_routes() -> BTreeSet<String> {
 }
 
 #[test]
-fn every_route_is_covered_or_excepted() {
+fn workload_covers_or_exempts_every_api_route() {
     let used = Route::ALL.iter().map(|route| route.operation()).map(|(method, path)| format!("{method} {path}"));
     let excepted = EXCEPTIONS.iter().flat_map(|(_, routes)| routes.iter().map(|route| (*route).to_owned()));
     let mut listed: Vec<String> = used.chain(excepted).collect();
@@ -221,7 +221,7 @@ fn every_route_is_covered_or_excepted() {
 }
 
 #[test]
-fn table_routes_cannot_be_excepted() {
+fn workload_exempts_no_route_to_tenant_data() {
     let mut excepted = EXCEPTIONS.iter().flat_map(|(_, routes)| routes.iter());
     assert_eq!(excepted.find(|route| route.contains("/tenants/{tenant}/") && !route.ends_with("/strict")), None);
 }

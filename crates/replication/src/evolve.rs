@@ -25,12 +25,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Returns a record as readers see it: each changed field has one value, of its current type, under its own id.
-pub fn resolve_record<'a>(record: &'a Record, evolved: &FieldHistories) -> Cow<'a, Record> {
-    if evolved.is_empty() {
+pub fn resolve_record<'a>(record: &'a Record, field_histories: &FieldHistories) -> Cow<'a, Record> {
+    if field_histories.is_empty() {
         return Cow::Borrowed(record);
     }
     let mut resolved = record.clone();
-    for (id, field) in evolved {
+    for (id, field) in field_histories {
         for slot in &field.slots {
             resolved.fields.remove(&slot.id);
         }
@@ -43,9 +43,9 @@ pub fn resolve_record<'a>(record: &'a Record, evolved: &FieldHistories) -> Cow<'
 pub fn unconvertible_fields(
     stored: &Record,
     resolved: &Record,
-    evolved: &FieldHistories,
+    field_histories: &FieldHistories,
 ) -> impl Iterator<Item = FieldId> {
-    evolved.iter().filter_map(|(id, field)| {
+    field_histories.iter().filter_map(|(id, field)| {
         let FieldState::Register { value: Value::Null, stamp } = resolved.fields.get(id)? else { return None };
         let mut states = field.slots.iter().filter_map(|slot| stored.fields.get(&slot.id));
         states.any(|state| state.stamp() == *stamp && matches!(state.value(), Value::Text(_))).then_some(*id)
@@ -117,12 +117,15 @@ fn value_set_after(state: &FieldState, write: Stamp) -> Option<i64> {
 pub fn new_slot_conflicts(
     record_ref: RecordRef<'_>,
     (old, new): (Option<&Record>, &Record),
-    evolved: &FieldHistories,
+    field_histories: &FieldHistories,
     are_concurrent: impl Fn(Stamp, Stamp) -> bool,
 ) -> Vec<Conflict> {
-    let known_ids: Vec<_> =
-        old.into_iter().flat_map(|old| slot_conflicts(record_ref, old, evolved)).map(|conflict| conflict.id).collect();
-    let mut conflicts = slot_conflicts(record_ref, new, evolved);
+    let known_ids: Vec<_> = old
+        .into_iter()
+        .flat_map(|old| slot_conflicts(record_ref, old, field_histories))
+        .map(|conflict| conflict.id)
+        .collect();
+    let mut conflicts = slot_conflicts(record_ref, new, field_histories);
     conflicts.retain(|conflict| {
         !known_ids.contains(&conflict.id) && are_concurrent(conflict.loser.stamp, conflict.winner.stamp)
     });
@@ -130,9 +133,9 @@ pub fn new_slot_conflicts(
 }
 
 /// Returns each value that readers do not see because another slot of its field has a later one.
-fn slot_conflicts(record_ref: RecordRef<'_>, record: &Record, evolved: &FieldHistories) -> Vec<Conflict> {
+fn slot_conflicts(record_ref: RecordRef<'_>, record: &Record, field_histories: &FieldHistories) -> Vec<Conflict> {
     let mut conflicts = Vec::new();
-    for field in evolved.values().filter(|field| field.slots.len() > 1) {
+    for field in field_histories.values().filter(|field| field.slots.len() > 1) {
         let visible_state = |id: FieldId| {
             record.visible_fields().find(|(field_id, _)| *field_id == id).map(|(_, visible_state)| visible_state)
         };
@@ -166,10 +169,10 @@ fn slot_conflicts(record_ref: RecordRef<'_>, record: &Record, evolved: &FieldHis
 
 /// Redirects the writes of changed fields to their newest slots. If the last write wins there, the older slots are
 /// cleared, so that the overwritten value does not stay in the record.
-pub fn route_writes(writes: &mut Vec<(FieldId, FieldWrite)>, old: Option<&Record>, evolved: &FieldHistories) {
+pub fn route_writes(writes: &mut Vec<(FieldId, FieldWrite)>, old: Option<&Record>, field_histories: &FieldHistories) {
     let mut clearing_writes = Vec::new();
     for (id, _) in writes.iter_mut() {
-        let Some(field) = evolved.get(id) else { continue };
+        let Some(field) = field_histories.get(id) else { continue };
         let current_slot = field.current_slot();
         *id = current_slot.id;
         if current_slot.merge != MergeRule::Lww {

@@ -114,7 +114,7 @@ impl PullSender {
     /// Handles a message. Returns the versions that are durable at the receiver, if the message contains any.
     pub fn handle_message(&mut self, message: ReceiverMessage) -> Result<Option<PartitionVersions>, PullProtocolError> {
         match message {
-            ReceiverMessage::Pull { group, receiver, durable: have, relay, credit } => {
+            ReceiverMessage::Pull { group, receiver, durable, relay, credit } => {
                 if receiver.region != self.peer {
                     return Err(PullProtocolError::RegionMismatch);
                 }
@@ -124,9 +124,9 @@ impl PullSender {
                 self.group = Some(group);
                 self.receiver = receiver;
                 self.relayed_regions = relay;
-                self.sent.clone_from(&have);
+                self.sent.clone_from(&durable);
                 self.credit = i64::try_from(credit).unwrap_or(CREDIT_MAX).min(CREDIT_MAX);
-                Ok(Some(have))
+                Ok(Some(durable))
             }
             ReceiverMessage::Partitions(_) if self.group.is_some() || self.partitions.is_some() => {
                 Err(PullProtocolError::UnexpectedPartitions)

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn part_crcs_combine_to_object_crc() {
+    fn crcs_of_parts_combine_into_crc_of_whole_object() {
         let test_vectors =
             [(Algorithm::Crc32, "y/Q5Jg=="), (Algorithm::Crc32c, "4waSgw=="), (Algorithm::Crc64Nvme, "rosUhgp5mIg=")];
         for (algorithm, value) in test_vectors {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn composite_checksum_hashes_digests_and_appends_count() {
+    fn composite_checksum_is_hash_of_part_digests_plus_part_count() {
         let parts = ["a", "b"].map(|part| (compute(Algorithm::Sha256, part.as_bytes()).value, 1));
         assert_eq!(Algorithm::Sha256.combine(true, &parts).value, "5aAf7hTg7VxIcU8iGA8lrYNltT+XefedxKPX6Tlj+Uo=-2");
     }

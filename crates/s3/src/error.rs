@@ -128,7 +128,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn exhausted_quota_returns_slow_down_with_retry_after() {
+    fn exhausted_quota_becomes_s3_slow_down_with_retry_after() {
         let problem = Problem::OverQuota { detail: "used up".into(), retry_after: Duration::from_millis(1_200) };
         let EndpointError(error) = Error::Problem(problem).into();
         assert_eq!((error.code(), error.status_code()), (&Code::SlowDown, Some(StatusCode::SERVICE_UNAVAILABLE)));

@@ -56,7 +56,7 @@ use tokio::time::Instant;
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "HEAD"];
 
 pub struct RequestGuard {
-    access: Authenticator,
+    authenticator: Authenticator,
     service: S3Service,
     operations: Box<dyn S3>,
     /// A permit for each byte that may be buffered.
@@ -81,7 +81,7 @@ impl RequestGuard {
         parser.set_access(access.clone());
         verifier.set_route(Relay(parser.build()));
         Self {
-            access,
+            authenticator: access,
             service: verifier.build(),
             operations: Box::new(operations),
             memory_budget: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
@@ -93,12 +93,13 @@ impl RequestGuard {
         let is_unsigned =
             head.headers.get("x-amz-content-sha256").is_some_and(|hash| hash == "STREAMING-UNSIGNED-PAYLOAD-TRAILER");
         let body = if is_unsigned { chunks::split(body) } else { body };
-        let origin = self.access.options.origins.allowed_origin(&head.headers);
-        let limited_body = LimitedBody::new(body, self.access.options.stall_timeout, Arc::clone(&self.memory_budget));
-        let context = Arc::new(S3RequestContext::new(self.access.host.request_id(), limited_body));
+        let origin = self.authenticator.options.origins.allowed_origin(&head.headers);
+        let limited_body =
+            LimitedBody::new(body, self.authenticator.options.stall_timeout, Arc::clone(&self.memory_budget));
+        let context = Arc::new(S3RequestContext::new(self.authenticator.host.request_id(), limited_body));
         let mut response =
             response::keep_alive(Arc::clone(&self).respond(head, Arc::clone(&context)).boxed(), &context).await;
-        self.access.options.origins.add_headers(response.headers_mut(), origin);
+        self.authenticator.options.origins.add_headers(response.headers_mut(), origin);
         if let Some(exposed) = response.headers_mut().get_mut("access-control-expose-headers") {
             *exposed = http::HeaderValue::from_static("*");
         }
@@ -117,16 +118,16 @@ impl RequestGuard {
         // Recordings are counted while they stream.
         if let Some(tenant) = context.tenant.get() {
             let bytes = document_bytes + response.body().bytes().map_or(0, |document| document.len());
-            self.access.host.count_transfer(*tenant, bytes as u64);
+            self.authenticator.host.count_transfer(*tenant, bytes as u64);
         }
         let operation = context.operation.get().copied().unwrap_or("unmatched");
-        self.access.host.record_request(method, operation, response.status().as_u16(), started.elapsed());
+        self.authenticator.host.record_request(method, operation, response.status().as_u16(), started.elapsed());
         response
     }
 
     async fn call(&self, mut head: Parts, context: &Arc<S3RequestContext>) -> Result<HttpResponse> {
         let address = api::client_address(&head.extensions)?;
-        if let Some(preflight) = self.access.options.origins.preflight(&head.method, &head.headers) {
+        if let Some(preflight) = self.authenticator.options.origins.preflight(&head.method, &head.headers) {
             let refusal = || {
                 EndpointError::custom(
                     "AccessForbidden",
@@ -145,13 +146,18 @@ impl RequestGuard {
         }
         head.extensions.insert(Arc::clone(context));
         let response = if signature::is_form(&head) {
-            self.access
+            self.authenticator
                 .post_object(&*self.operations, head, context)
                 .await
                 .or_else(|failure| failure.0.to_http_response())
                 .ok()
         } else {
-            signature::check(&mut head, self.access.host.wall_ms(), self.access.link_minutes(), &self.access.options)?;
+            signature::check(
+                &mut head,
+                self.authenticator.host.wall_ms(),
+                self.authenticator.link_minutes(),
+                &self.authenticator.options,
+            )?;
             self.service.call(http::Request::from_parts(head, s3s::Body::http_body(context.body.clone()))).await.ok()
         };
         let Some(response) = response else {
@@ -169,7 +175,7 @@ impl RequestGuard {
         } else {
             return Ok(response);
         };
-        self.access
+        self.authenticator
             .host
             .audit_refusal(Caller { request_id: context.request_id, ..Caller::new(address, None) }, reason)
             .await?;

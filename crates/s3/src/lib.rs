@@ -44,10 +44,10 @@ pub fn serve(
     ));
     let router = Router::new().fallback(move |request: Request| Arc::clone(&guard).handle(request));
     // The transfers of one HTTP/2 connection would share its window and one core. S3 clients open several instead.
-    let profile = api::ListenerConfig {
+    let listener_config = api::ListenerConfig {
         has_http2: false,
         stall_timeout: options.stall_timeout,
         drain_timeout: options.drain_timeout,
     };
-    api::serve_with(profile, listener, tls, proxies, gateway, router, stop).boxed()
+    api::serve_with(listener_config, listener, tls, proxies, gateway, router, stop).boxed()
 }

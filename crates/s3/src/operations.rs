@@ -36,15 +36,15 @@ macro_rules! operations {
         #[async_trait::async_trait]
         impl S3 for Endpoint {
             $(async fn $method(&self, mut request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
-                let who = request.extensions.remove::<Requester>().expect("the guard admits no request without a session");
+                let requester = request.extensions.remove::<Requester>().expect("the guard admits no request without a session");
                 let withheld = request.extensions.get::<VerifiedRequest>().map(|verified| verified.withheld.clone());
                 request.headers.extend(withheld.unwrap_or_default());
-                Ok($handler(self, &who, request).await?)
+                Ok($handler(self, &requester, request).await?)
             })*
 
             $(async fn $fixed(&self, request: S3Request<dto::$request>) -> S3Result<S3Response<dto::$response>> {
-                let who = request.extensions.get::<Requester>().expect("the guard admits no request without a session");
-                self.view_bucket(who, &request.input.bucket).await?;
+                let requester = request.extensions.get::<Requester>().expect("the guard admits no request without a session");
+                self.view_bucket(requester, &request.input.bucket).await?;
                 Ok(S3Response::new($result?))
             })*
         }

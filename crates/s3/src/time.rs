@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timestamps_keep_milliseconds_and_offset() {
+    fn s3_timestamp_conversion_respects_milliseconds_and_utc_offset() {
         assert_eq!(parse_rfc3339("2030-01-01T01:00:00.001+01:00"), Some(1_893_456_000_001));
         assert_eq!(unix_ms(&timestamp(4_893_456_000_999)), 4_893_456_000_999);
         assert_eq!(parse_rfc3339("1969-01-01T00:00:00Z"), Some(0));

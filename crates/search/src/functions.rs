@@ -230,7 +230,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn wildcards_match_like_sigma() {
+    fn wildcard_patterns_follow_sigma_semantics() {
         for (pattern, text, expected) in [
             ("adm*", "Administrator", true),
             ("*SH?", "/bin/shx", true),
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn network_pattern_matches_addresses_and_itself() {
+    fn cidr_pattern_matches_contained_addresses_and_its_own_text() {
         let is_match = |value: Value| WildcardPattern::new("10.0.0.0/8").matches_value(&value);
         assert!(
             is_match("10.0.0.0/8".into())
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn finder_reads_fields_of_any_type() {
+    fn field_finder_reads_values_of_any_json_type() {
         let fields = r#"{"a.b":"x","list":["One",2],"n":5,"u":null,"wanted":"\"n\":"}"#;
         assert_eq!(FieldFinder::new("n").find_text(fields).as_deref(), Some("5"));
         assert_eq!(FieldFinder::new("u").find_text(fields), None);
@@ -278,7 +278,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_texts_never_panic(
+        fn wildcard_matcher_agrees_with_reference_on_arbitrary_text(
             name in "\\PC{0,12}", fields in "\\PC{0,80}", pattern in "[a*?]{0,12}", text in "[aA]{0,20}"
         ) {
             let _ = FieldFinder::new(&name).find_value(&fields);

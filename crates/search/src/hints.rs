@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn misspelt_name_suggests_closest_field() {
+    fn search_hint_suggests_closest_field_for_misspelt_name() {
         let names = ["user", "user.name", "src_endpoint.ip", "operation"].map(str::to_owned);
         let suggest = |name| closest_name(name, names.clone().into_iter());
         for (name, expected) in [("usr", "user"), ("userName", "user.name"), ("opration", "operation")] {

@@ -464,7 +464,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn entity_terms_search_entity_fields() {
+    fn query_for_entity_covers_all_fields_of_its_kind() {
         for (query, field) in [
             ("+5352345670", "call.caller"),
             ("number:+535", "call.destination"),
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn adjacent_terms_combine_with_and() {
+    fn adjacent_query_terms_are_combined_as_conjunction() {
         let parse_to_string = |query: &str| parse(query).unwrap().unwrap().to_string();
         assert_eq!(parse_to_string("user_name:Ann"), r#"user_name = Utf8("ann")"#);
         assert_eq!(
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn widening_wraps_only_exact_text_matches() {
+    fn query_widening_adds_wildcards_only_to_exact_text_terms() {
         let cases = [
             ("message:\"Failed password\"", Some("message:\"*Failed password*\"")),
             ("(user:ann or x.y!=b) \"a b\"", Some("( user:*ann* or x.y!=b ) \"a b\"")),
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_syntax_gets_hints() {
+    fn syntax_of_other_query_languages_produces_hints() {
         let hints: Vec<String> =
             syntax_hints("10.0.0.0/8 user:a,b status:failed status:Failure x:\"a,b\" a/b").collect();
         let endings = ["address:10.0.0.0/8", "(user:a or user:b)", "success and failure"];
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_queries_are_rejected() {
+    fn malformed_search_queries_are_rejected() {
         for query in
             ["(", ")", "a)", "user:", "or a", "a or", "severity:high", "time>yesterday", "\"open", "user>3", "not"]
         {
@@ -527,7 +527,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_queries_never_panic(query in "\\PC{0,60}", terms in "[a:()\"<>=!* notr]{0,40}") {
+        fn search_query_parser_never_panics(query in "\\PC{0,60}", terms in "[a:()\"<>=!* notr]{0,40}") {
             let _ = parse(&query);
             let _ = parse(&terms);
         }

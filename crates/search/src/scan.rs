@@ -151,7 +151,7 @@ impl ExecutionPlan for EventScanExec {
     fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let scan = EventScan {
             files: self.snapshot.files.iter().cloned().collect(),
-            open_batches: self.snapshot.buffered.iter().cloned().collect(),
+            buffered_batches: self.snapshot.buffered.iter().cloned().collect(),
             columns: self.columns.clone(),
             filter: Arc::clone(&self.filter),
             rows_left: self.limit.unwrap_or(usize::MAX),
@@ -172,7 +172,7 @@ struct OpenFile {
 /// Iterates over the matching rows in batches.
 struct EventScan {
     files: VecDeque<Arc<FileEntry>>,
-    open_batches: VecDeque<RecordBatch>,
+    buffered_batches: VecDeque<RecordBatch>,
     columns: Vec<usize>,
     filter: Arc<RowFilter>,
     rows_left: usize,
@@ -207,7 +207,7 @@ impl EventScan {
     /// Returns the next batch, which may be empty, or `None` at the end. Events not yet in files come first. A file
     /// that cannot be read is recorded in `progress` and skipped; an error of the filter fails the query.
     fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
-        if let Some(batch) = self.open_batches.pop_front() {
+        if let Some(batch) = self.buffered_batches.pop_front() {
             SearchProgress::increment(&self.progress.rows_read, batch.num_rows());
             return Ok(Some(self.filter.apply(&batch)?.project(&self.columns)?));
         }

@@ -45,7 +45,7 @@ fn run_sql(archive: &Archive, tenant: &str, query: &str) -> Result<archive::quer
 }
 
 #[test]
-fn terms_match_decoded_arguments_and_both_users() {
+fn search_finds_hex_encoded_arguments_and_actor_or_target_user() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 0);
     let lines = [
@@ -73,7 +73,7 @@ fn terms_match_decoded_arguments_and_both_users() {
 }
 
 #[test]
-fn terms_find_archived_and_buffered_events_newest_first() {
+fn search_returns_archived_and_buffered_events_newest_first() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 300);
     // The last fifty events are not in a file yet.
@@ -120,7 +120,7 @@ fn histogram_counts_matching_events() {
 }
 
 #[test]
-fn sql_counts_groups_and_compares() {
+fn event_sql_supports_aggregates_subqueries_and_comparisons() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 300);
     let result = run_sql(
@@ -157,7 +157,7 @@ fn sql_counts_groups_and_compares() {
 
 // Invariant (tenants): No search text gives access to another tenant's events.
 #[test]
-fn sql_cannot_reach_other_tenants() {
+fn event_sql_cannot_read_other_tenants() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 50);
     for sequence in 50..60 {
@@ -234,7 +234,7 @@ fn sql_cannot_reach_other_tenants() {
 }
 
 #[test]
-fn audit_entries_require_audit_scope() {
+fn search_returns_audit_entries_only_within_audit_scope() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 10);
     archive.append("audit/eu-0", 0, Some(audit_entry("acme", 0)), NOW_MS);
@@ -268,7 +268,7 @@ fn audit_entries_require_audit_scope() {
 }
 
 #[test]
-fn limited_audit_scope_hides_record_entries() {
+fn limited_audit_scope_hides_entries_about_records() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 10);
     archive.append("audit/eu-0", 0, Some(audit_entry_for("acme", 0, "login.failed", "credentials")), NOW_MS);
@@ -293,7 +293,7 @@ fn limited_audit_scope_hides_record_entries() {
 }
 
 #[test]
-fn result_hints_at_query_mistakes() {
+fn search_result_includes_hints_about_query_mistakes() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 10);
     let hints = |query: &str| {
@@ -312,7 +312,7 @@ fn result_hints_at_query_mistakes() {
 }
 
 #[test]
-fn unopenable_file_is_skipped_not_marked_broken() {
+fn search_skips_unopenable_file_without_marking_it_broken() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 20);
     // The file cannot be opened for a reason that is not in the file, as when the system is out of descriptors.
@@ -338,7 +338,7 @@ fn unopenable_file_is_skipped_not_marked_broken() {
 }
 
 #[test]
-fn result_size_limit_spans_all_hours() {
+fn search_result_size_limit_applies_across_hourly_files() {
     let folder = tempfile::tempdir().unwrap();
     let archive = LocalArchive::open(folder.path()).unwrap();
     let line = format!(r#"{{"message":"{}"}}"#, "x".repeat(50_000));
@@ -363,7 +363,7 @@ fn result_size_limit_spans_all_hours() {
 }
 
 #[test]
-fn file_in_wrong_tenant_folder_is_rejected() {
+fn archive_file_in_wrong_tenant_folder_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 20);
     let file = archive.files().remove(0);
@@ -378,7 +378,7 @@ fn file_in_wrong_tenant_folder_is_rejected() {
 }
 
 #[test]
-fn memory_time_and_rows_are_bounded() {
+fn event_search_enforces_memory_time_and_row_limits() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 3000);
     let search = |query: &str, limits: SearchLimits, rows_max: usize| {
@@ -408,7 +408,7 @@ fn memory_time_and_rows_are_bounded() {
 }
 
 #[test]
-fn cancelled_search_stops() {
+fn cancelled_search_returns_cancellation_error() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 300);
     let progress = Arc::new(SearchProgress::default());
@@ -428,7 +428,7 @@ fn cancelled_search_stops() {
 }
 
 #[test]
-fn pruning_reads_no_rows_for_absent_values() {
+fn search_for_absent_value_prunes_all_row_groups() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 3000);
     let progress = Arc::new(SearchProgress::default());
@@ -456,7 +456,7 @@ mod damaged_files {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(200))]
         #[test]
-        fn damaged_file_is_reported_without_panic(
+        fn damaged_archive_file_is_reported_without_panic(
             cut in 0..4000_usize, offset in 0..4000_usize, noise in proptest::collection::vec(any::<u8>(), 0..64)
         ) {
             let folder = tempfile::tempdir().unwrap();

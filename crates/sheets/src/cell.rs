@@ -52,7 +52,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn formulas_are_escaped_with_apostrophe() {
+    fn spreadsheet_formulas_are_escaped_with_apostrophe() {
         for [text, cell] in serde_json::from_str::<Vec<[String; 2]>>(include_str!("guarded.json")).unwrap() {
             assert_eq!([escape_formulas(&text), unescape_formulas(&cell)], [cell.as_str(), text.as_str()]);
         }
@@ -60,7 +60,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn escaping_hides_all_formulas_and_round_trips(text in "[a'=+;\" \\t\\r\\n]{0,8}") {
+        fn csv_cell_escaping_disables_all_formulas_and_round_trips(text in "[a'=+;\" \\t\\r\\n]{0,8}") {
             let cell = escape_formulas(&text);
             let mut parts = cell.split([';', '\t', '\r', '\n']);
             prop_assert!(!parts.any(|part| part.trim_start_matches([' ', '"']).starts_with(['=', '+'])));

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn western_text_is_detected() {
+    fn western_european_text_is_detected_as_windows_1252() {
         let texts = "Müller|Straße|MÜLLER|Françoise Lefèvre|cœur|Muñoz|¿Qué?|Conceição|Simões|Søren Kjær|Åsa|Þórður|\
             Niccolò|Forlì|O’Brien|Ann’s|dell’arte|£5|5 m³|20 °C|€|nº 1|„Gruß“ für|Mo–Fr|Škoda|Hämäläinen|José|\
             João|irmã|Guimarães|Inês|forêt|pêche|Août|bûche|Michèle|Bjørn|Frøya|Sæther|Siân";
@@ -285,14 +285,14 @@ mod tests {
     }
 
     #[test]
-    fn long_utf8_line_splits_on_character_boundary() {
+    fn encoding_detection_splits_long_utf8_line_between_characters() {
         let text = "€".repeat(50_000);
         assert!(decode_bytes(text.as_bytes(), None).unwrap() == text);
     }
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+        fn encoding_detection_never_panics_on_arbitrary_bytes(bytes: Vec<u8>) {
             let _ = decode_bytes(&bytes, None);
         }
     }

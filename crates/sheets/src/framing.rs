@@ -104,7 +104,7 @@ mod tests {
     const CSV: Framing = Framing::Csv { delimiter: b',' };
 
     #[test]
-    fn quoted_field_may_contain_newlines_and_quotes() {
+    fn quoted_csv_field_may_contain_newlines_and_quotes() {
         assert_eq!(CSV.record_end(b"a,\"b\nc\"\"\nd\",e\nf"), Some(14));
         assert_eq!(CSV.record_end(b"a \"quote\n inside\n"), Some(9));
         assert_eq!(CSV.record_end(b"\"open\n"), None);
@@ -136,7 +136,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn written_csv_record_is_one_frame(fields in proptest::collection::vec("[a\",\n\r]{0,6}", 1..5)) {
+        fn framing_finds_end_of_any_written_csv_record(fields in proptest::collection::vec("[a\",\n\r]{0,6}", 1..5)) {
             let mut writer = csv::Writer::from_writer(Vec::new());
             writer.write_record(&fields).unwrap();
             let mut bytes = writer.into_inner().unwrap();
@@ -145,7 +145,7 @@ mod tests {
             prop_assert_eq!(CSV.record_end(&bytes), Some(length));
         }
         #[test]
-        fn records_always_end_at_line_break(bytes: Vec<u8>) {
+        fn framed_records_always_end_at_line_break(bytes: Vec<u8>) {
             for framing in [Framing::Lines, Framing::Json, CSV] {
                 prop_assert!(framing.record_end(&bytes).is_none_or(|end| b"\r\n".contains(&bytes[end - 1])));
             }

@@ -88,7 +88,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn cells_match_csv_crate_reader(row in "[ab\"ü,; ]{0,12}(\r|\r\n|\n|)") {
+        fn csv_cell_parser_agrees_with_csv_crate(row in "[ab\"ü,; ]{0,12}(\r|\r\n|\n|)") {
             for delimiter in *b",;x" {
                 let mut reader = csv::ReaderBuilder::new();
                 let reader = reader.has_headers(false).flexible(true).delimiter(delimiter);

@@ -76,7 +76,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn number_formats_are_applied() {
+    fn excel_number_formats_are_applied() {
         for (value, format, expected) in [
             (441_134_960_000.0, "\"+\"0", "+441134960000"),
             (2_125_551_234.0, "\\0#", "02125551234"),
@@ -96,7 +96,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_formats_never_panic(value: i64, format in "[0#\"\\\\ü;+]{0,8}") {
+        fn arbitrary_excel_number_formats_never_panic(value: i64, format in "[0#\"\\\\ü;+]{0,8}") {
             let _ = FormattedNumber::new(value as f64, &format);
         }
     }

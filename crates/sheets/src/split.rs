@@ -74,7 +74,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn cells_round_trip_through_csv_writer(cells in prop::collection::vec("[a\"ü,; \\r\\n]{0,5}", 1..5)) {
+        fn row_splitter_recovers_cells_written_by_csv_crate(cells in prop::collection::vec("[a\"ü,; \\r\\n]{0,5}", 1..5)) {
             let mut writer = csv::Writer::from_writer(Vec::new());
             writer.write_record(&cells).unwrap();
             writer.write_record(&cells).unwrap();
@@ -86,7 +86,7 @@ mod tests {
         }
 
         #[test]
-        fn row_length_stays_within_input(text: Vec<u8>, is_spaced: bool) {
+        fn split_csv_row_is_never_longer_than_input(text: Vec<u8>, is_spaced: bool) {
             let length = split_row(&text, b',', is_spaced).length;
             prop_assert!(length <= text.len() && (length > 0 || text.is_empty()));
         }

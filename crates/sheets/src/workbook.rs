@@ -212,15 +212,15 @@ fn unpacks_within(zip: &[u8], mut remaining_bytes: u64) -> bool {
 
 fn select_sheet(
     workbook: &mut Workbook<'_>,
-    wanted: Option<&str>,
+    requested_sheet: Option<&str>,
     column: &str,
     size_bytes_max: u64,
 ) -> io::Result<String> {
     let mut sheets = workbook.sheets_metadata().to_vec();
     let sheet_names = workbook.sheet_names().join(", ");
     sheets.retain(|sheet| {
-        let is_wanted = |wanted: &str| sheet.name.to_lowercase() == wanted.to_lowercase();
-        sheet.typ == SheetType::WorkSheet && wanted.map_or(sheet.visible == SheetVisible::Visible, is_wanted)
+        let has_name = |requested_sheet: &str| sheet.name.to_lowercase() == requested_sheet.to_lowercase();
+        sheet.typ == SheetType::WorkSheet && requested_sheet.map_or(sheet.visible == SheetVisible::Visible, has_name)
     });
     let mut candidates = Vec::new();
     for sheet in &sheets {

@@ -33,11 +33,14 @@ pub(crate) async fn authorise_manage(node: &Node, requester: &Requester, resourc
 
 /// Refuses to store a tenant's input in the platform's records, which replicate everywhere, unless the tenant allows
 /// all regions. Applies only under the safeguard `baseline`, because earlier releases allowed it.
-pub(crate) fn check_all_regions_allowed(node: &Node, tenant: TenantId, what: &str) -> ApiResult<()> {
+pub(crate) fn check_all_regions_allowed(node: &Node, tenant: TenantId, record_kind: &str) -> ApiResult<()> {
     let control = node.control();
     let cluster = node.cluster();
     let is_restricted = tenant != TenantId::PLATFORM && control.has_baseline();
     let Some(tenant) = control.tenants.get(&tenant).filter(|_| is_restricted) else { return Ok(()) };
     let Some(region) = cluster.regions.iter().find(|region| !tenant.allows_region(region.id)) else { return Ok(()) };
-    Err(Problem::conflict(format!("{what} are stored in all regions, and allowed_regions lacks {}", region.name)))
+    Err(Problem::conflict(format!(
+        "{record_kind} are stored in all regions, and allowed_regions lacks {}",
+        region.name
+    )))
 }

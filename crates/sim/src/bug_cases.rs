@@ -121,10 +121,10 @@ pub const BUG_CASES: &[BugCase] = {
         model_case(InNode(store::defects::HOME_IGNORED), "uniqueness", &[Seats]).starting_at(5),
         model_case(InNode(machine::defects::FLOOR_IGNORED), "stock", &[Stock]).starting_at(4),
         model_case(InNode(machine::defects::VERSION_LOST), "history", &[History]).starting_at(10),
-        model_case(InNode(machine::defects::PLACE_IGNORED), "counters", &[FieldChanges, Counters]).starting_at(114),
+        model_case(InNode(machine::defects::NEW_SLOT_IGNORED), "counters", &[FieldChanges, Counters]).starting_at(114),
         model_case(InNode(machine::defects::COPY_TORN), "atomicity", &[TableCopies, Bank]).starting_at(7),
         model_case(InNode(machine::defects::GAP_IGNORED), "feed", &[Feed]).starting_at(7),
-        model_case(InNode(machine::defects::JOIN_BLIND), "records", &[Snapshots])
+        model_case(InNode(machine::defects::SNAPSHOT_OVERWRITES), "records", &[Snapshots])
             .with_faults(&[Fault::LongPartition])
             .starting_at(45),
         model_case(InNode(store::defects::TOMBSTONE_PURGED_EARLY), "convergence", &[Deletes])
@@ -133,8 +133,8 @@ pub const BUG_CASES: &[BugCase] = {
         model_case(InNode(backup::defects::DELETION_NOT_RESTORED), "backups", &[Backups, TenantDeletion])
             .starting_at(1003),
         model_case(InNode(backup::defects::LATE_CHANGES_LOST), "backups", &[Backups]).starting_at(285),
-        model_case(InNode(machine::defects::CUT_FORGOTTEN), "records", &[Backups, Erasures]).starting_at(40),
-        model_case(InNode(machine::defects::ERASED_RETURNS), "removal", &[Backups, Erasures]).starting_at(97),
+        model_case(InNode(machine::defects::FIRST_FENCE_IGNORED), "records", &[Backups, Erasures]).starting_at(40),
+        model_case(InNode(machine::defects::ERASURE_NOT_RESTARTED), "removal", &[Backups, Erasures]).starting_at(97),
         model_case(InNode(backup::defects::VERSIONS_NOT_RESTORED), "history", &[Backups]).starting_at(122),
         model_case(PlantedBug::ValuesLeft, "removal", &[Erasures]).starting_at(4),
         model_case(PlantedBug::TenantMixed, "records", &[]).starting_at(7),
@@ -198,12 +198,12 @@ pub const BUG_CASES: &[BugCase] = {
         takeover_case(PlantedBug::StateForgotten, "alerts"),
         takeover_case(InNode(machine::defects::UNFENCED), "alerts").starting_at(5),
         takeover_case(PlantedBug::CursorNotAtomic, "alerts"),
-        takeover_case(InNode(machine::defects::DELIVERY_FORGOTTEN), "events"),
+        takeover_case(InNode(machine::defects::DEDUP_SKIPPED), "events"),
         takeover_case(InNode(siem::defects::MATCH_RECORD_LOST), "alerts"),
         topology_case(machine::defects::SEAL_IGNORED, "ownership", Script::Seals),
         topology_case(topology::defects::PROMOTED_EARLY, "copies", Script::Learners),
         topology_case(topology::defects::DELETED_EARLY, "deletion", Script::Learners),
-        topology_case(machine::defects::LEAVER_SUPPLIED, "residency", Script::Leaver),
+        topology_case(machine::defects::CONTENT_SENT_TO_FORMER_REGION, "residency", Script::Leaver),
         topology_case(topology::defects::HEALED_BY_MINORITY, "control", Script::Healing),
         BugCase {
             features: &[Backups],
@@ -220,7 +220,7 @@ pub const BUG_CASES: &[BugCase] = {
             3_000_244,
         ),
         mixed_case(topology::defects::LAST_FILES_REMOVED, |round| round.1 == Some(FollowUp::RemoveNode), 3_000_003),
-        mixed_case(machine::defects::LOSS_UNNOTED, |round| round.2 == Some(LossRecovery::Empty), 3_000_005),
+        mixed_case(machine::defects::GAPS_NOT_RECORDED, |round| round.2 == Some(LossRecovery::Empty), 3_000_005),
         BugCase { workload: None, ..mixed_case(topology::defects::BUFFERS_IGNORED, |_| true, 3_000_003) },
         BugCase {
             workload: None,
@@ -282,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bug_names_are_unique() {
+    fn planted_bug_names_are_unique() {
         for case in BUG_CASES {
             assert_eq!(BugCase::by_name(case.name).map(|matching| matching.bug), Ok(case.bug));
         }

@@ -25,7 +25,7 @@ pub fn stored_state_violations(world: &SimWorld, may_be_erased: &dyn Fn(&::audit
     state::tenants_are_isolated(world, &mut violations);
     state::all_row_kinds_are_known(world, &mut violations);
     indexes::indexes_match_records(world, &mut violations);
-    audit::logs_verify(world, may_be_erased, &mut violations);
+    audit::audit_logs_are_valid(world, may_be_erased, &mut violations);
     violations
 }
 
@@ -41,7 +41,7 @@ impl RunEvidence {
         events::each_event_counts_once(self, &mut violations);
         violations
             .extend(self.regions.first().and_then(|region| events::find_delivery_violation(&region.node, &world.sink)));
-        events::each_alert_is_filed_once(self, &mut violations);
+        events::each_alert_is_in_one_incident(self, &mut violations);
         violations
     }
 }

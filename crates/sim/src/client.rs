@@ -209,10 +209,10 @@ impl ClientPool {
 
 /// Returns the event as it is sent, the same bytes each time.
 fn encode_event(op: &ClientOp, event: &DoorEvent) -> Bytes {
-    let DoorEvent { kind, host, time_ms: at_ms, value, uid, copy, .. } = event;
+    let DoorEvent { kind, host, time_ms, value, uid, copy, .. } = event;
     let mut line = serde_json::json!({
         "product": "doors", "kind": kind, "door": op.key, "value": value, "event": format!("ev~{}~", op.id),
-        "device": {"hostname": format!("h{host}")}, "time": crate::clock::EPOCH_MS + at_ms,
+        "device": {"hostname": format!("h{host}")}, "time": crate::clock::EPOCH_MS + time_ms,
     });
     if let Some(uid) = uid {
         line["metadata"] = serde_json::json!({"uid": uid});

@@ -26,7 +26,7 @@ pub struct LinkConditions {
 }
 
 impl LinkConditions {
-    pub(crate) fn leg(&self, from: NodeId, to: NodeId) -> PathQuality {
+    pub(crate) fn path_quality(&self, from: NodeId, to: NodeId) -> PathQuality {
         let is_same_region = self.region_of(from) == self.region_of(to);
         let (base_us, spread_us) = if is_same_region { (200, 800) } else { (20_000, 40_000) };
         let base_us = if self.distant_node.lock().is_some_and(|distant| distant == from || distant == to) {

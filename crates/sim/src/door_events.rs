@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schedules_fit_timespan_and_include_late_events() {
+    fn generated_door_events_fit_timespan_and_include_late_ones() {
         let mut random = Random::new(1, 2);
         let mut late_count = 0;
         let mut duplicate_count = 0;

@@ -5,7 +5,7 @@ use crate::batch::{RunOutput, RunSpec, TimeBudget, run_all};
 use reference::{FIRST_MIXED_SEED, FIRST_PROTECTIONS_SEED, FIRST_QUERIES_SEED, FIRST_RECORDINGS_SEED, Route};
 use sim::WorkloadKind;
 use sim::bug_cases::{BUG_CASES, BugCase};
-use sim::nemesis::ADDRESSES_FROM;
+use sim::nemesis::FIRST_ADDRESS_FAULTS_SEED;
 use sim::scenario::{Script, TopologyScenario};
 use std::collections::BTreeSet;
 
@@ -236,7 +236,7 @@ pub fn run_slice(slice_index: u64, count: u64, seconds: Option<u64>) -> anyhow::
         (WorkloadKind::Model, reference::FIRST_OBJECT_STORE_SEED, small_count, &unlimited, 1),
         (WorkloadKind::Model, FIRST_QUERIES_SEED, feature_count, &unlimited, 1),
         (WorkloadKind::Model, FIRST_PROTECTIONS_SEED, small_count, &unlimited, 1),
-        (WorkloadKind::Model, ADDRESSES_FROM, feature_count, &unlimited, 1),
+        (WorkloadKind::Model, FIRST_ADDRESS_FAULTS_SEED, feature_count, &unlimited, 1),
         (WorkloadKind::Subjects, 1, feature_count, &unlimited, 1),
         (WorkloadKind::Model, 1, count, &budget, repeated),
         (WorkloadKind::Logs, 1, small_count, &unlimited, repeated),

@@ -73,7 +73,7 @@ impl ClusterMonitor {
 
     /// Checks a row of a change log: no sequence number is issued twice.
     // Invariant (topology): No sequence number is issued twice, wherever its partition moves.
-    pub fn numbers_are_issued_once(&self, node: NodeId, row: &[u8]) {
+    pub fn check_sequence_number_is_unique(&self, node: NodeId, row: &[u8]) {
         let Ok(Change { header, chain, .. }) = decode::<Change>(row) else { return };
         let partition = header.partition;
         let origin = header.origin;

@@ -75,7 +75,7 @@ pub enum Fault {
 const ROLLBACK_FAULTS: [Fault; 3] = [Fault::RolledBackNode, Fault::RolledBackRegion, Fault::WrongClockAtStart];
 const ADDRESS_FAULTS: [Fault; 3] = [Fault::ClonedNode, Fault::ExchangedAddresses, Fault::SilentNameServer];
 /// The first seed in [`ROLLBACK_SEEDS`] that may also have the [`ADDRESS_FAULTS`].
-pub const ADDRESSES_FROM: u64 = 850_001;
+pub const FIRST_ADDRESS_FAULTS_SEED: u64 = 850_001;
 
 /// The faults that any seed may have, with the percentage of seeds that have it.
 const FAULT_PERCENTAGES: [(Fault, u64); 18] = [
@@ -156,7 +156,7 @@ impl Nemesis {
         if ROLLBACK_SEEDS.contains(&seed) {
             // A snapshot from before a lost disk would belong to an earlier incarnation of its region.
             faults.retain(|fault| !matches!(fault, Fault::LostDisk | Fault::LostRegion));
-            let candidates = if seed < ADDRESSES_FROM {
+            let candidates = if seed < FIRST_ADDRESS_FAULTS_SEED {
                 ROLLBACK_FAULTS.to_vec()
             } else {
                 [ROLLBACK_FAULTS, ADDRESS_FAULTS].concat()

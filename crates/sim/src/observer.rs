@@ -288,7 +288,7 @@ impl StateStore for ObservedStateStore {
             if let (true, keys::CHANGE, Update::Put(row), Some(monitor)) =
                 (self.is_data_group, keyspace, update, &self.observer.monitor)
             {
-                monitor.numbers_are_issued_once(self.observer.node, row);
+                monitor.check_sequence_number_is_unique(self.observer.node, row);
             }
             hasher.update(&[keyspace.0, kind]);
             hasher.update(&(key.len() as u64).to_le_bytes());

@@ -180,7 +180,7 @@ pub struct SimWorld {
     /// The object store of each region, if the seed has them.
     pub object_stores: BTreeMap<RegionId, Arc<SimulatedObjectStore>>,
     /// The nodes that have left, and report their destroyed keys.
-    reporters: JoinSet<()>,
+    key_destruction_reporters: JoinSet<()>,
     started_at: Instant,
     seed: u64,
     shape: ClusterShape,
@@ -201,7 +201,7 @@ impl SimWorld {
         let network = MemoryNetwork::new(seed);
         let conditions = Arc::new(LinkConditions::default());
         let link_conditions = Arc::clone(&conditions);
-        network.set_conditions(move |from, to| link_conditions.leg(from, to));
+        network.set_conditions(move |from, to| link_conditions.path_quality(from, to));
         let started_at = Instant::now();
         let mut machines = BTreeMap::new();
         for (region, description) in cluster.regions.iter().enumerate() {
@@ -225,7 +225,7 @@ impl SimWorld {
             lost_disks: 0,
             object_stores: BTreeMap::new(),
             damaged_blobs: BTreeSet::new(),
-            reporters: JoinSet::new(),
+            key_destruction_reporters: JoinSet::new(),
             started_at,
             seed,
             shape,
@@ -351,10 +351,10 @@ impl SimWorld {
             timing: Timing::default(),
             audit_key: audit_key(self.seed),
             settings: TopicSettings {
-                session_ms: 3_600_000,
+                session_lifetime_ms: 3_600_000,
                 password_cost: identity::password::HashCost::Cheap,
                 rules: watch::channel(self.shape.rules.clone()).1,
-                addresses: None,
+                country_lookup: None,
                 sinks: vec![Arc::clone(&self.sink) as _],
                 backup: (self.shape.has_backups && self.shape.without_destination != Some(id))
                     .then(|| backup_destination(&self.backup_store)),

@@ -3,7 +3,7 @@
 use sim::{PlantedBug, RunOptions, WorkloadKind, run};
 
 #[test]
-fn same_seed_passes_with_same_trace() {
+fn simulation_with_same_seed_produces_same_trace() {
     let first = run(RunOptions { seed: 3, ..RunOptions::default() });
     let second = run(RunOptions { seed: 3, ..RunOptions::default() });
     assert_eq!(first.violations, Vec::<String>::new());
@@ -12,14 +12,14 @@ fn same_seed_passes_with_same_trace() {
 }
 
 #[test]
-fn different_seeds_give_different_traces() {
+fn simulations_with_different_seeds_produce_different_traces() {
     let first = run(RunOptions { seed: 3, ..RunOptions::default() });
     let second = run(RunOptions { seed: 5, ..RunOptions::default() });
     assert_ne!(first.trace_hash, second.trace_hash);
 }
 
 #[test]
-fn dropped_audit_leaf_is_detected() {
+fn simulator_detects_planted_loss_of_audit_leaf() {
     let report = run(RunOptions {
         seed: 1,
         workload: WorkloadKind::Logs,

@@ -151,7 +151,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn encoding_matches_golden_bytes() {
+    fn write_batch_encoding_matches_golden_bytes() {
         let mut batch = Batch::default();
         batch.put(Keyspace(3), "ab", "c");
         batch.put(Keyspace(0), "", [7; 200]);
@@ -165,7 +165,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn batches_round_trip(
+        fn write_batch_round_trips_through_encoding(
             writes in proptest::collection::vec(
                 (0..RANGE_FLAG, proptest::collection::vec(any::<u8>(), 0..200), any::<Vec<u8>>(), 0..3_u8),
                 0..9,
@@ -188,7 +188,7 @@ mod tests {
         }
 
         #[test]
-        fn append_is_all_or_nothing(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
+        fn appending_encoded_batch_is_all_or_nothing(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
             let mut batch = Batch::default();
             match batch.append(&bytes) {
                 Ok(()) => prop_assert_eq!(batch.as_bytes(), bytes),

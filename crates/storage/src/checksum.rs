@@ -36,7 +36,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn unwrap_round_trips_and_detects_bit_flips(
+        fn checksummed_value_round_trips_and_bit_flips_are_detected(
             key in prop::collection::vec(any::<u8>(), 0..20),
             bytes in prop::collection::vec(any::<u8>(), 0..200),
             position in any::<prop::sample::Index>(),
@@ -50,13 +50,13 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic(key: Vec<u8>, stored: Vec<u8>) {
+        fn checksum_verification_never_panics_on_arbitrary_bytes(key: Vec<u8>, stored: Vec<u8>) {
             let _ = unwrap(&key, &stored);
         }
     }
 
     #[test]
-    fn unwrap_rejects_value_under_wrong_key() {
+    fn checksum_rejects_value_stored_under_wrong_key() {
         assert!(unwrap(b"b", &wrap(b"a", b"value")).is_err());
     }
 }

@@ -83,14 +83,14 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+    fn chunk_unpacking_never_panics_on_arbitrary_bytes(bytes: Vec<u8>) {
         let _ = unpack(&[&[FORMAT], &bytes[..]].concat());
         let _ = unpack(&[&[FORMAT], &zstd::bulk::compress(&bytes, 1).unwrap()[..]].concat());
     }
 }
 
 #[test]
-fn chunk_ends_at_size_limit_or_prefix_change() {
+fn row_chunk_ends_at_size_limit_or_key_prefix_change() {
     let keys = |batch| pack(batch, LOGS, 4).unwrap().writes().map(|(_, key, _)| key.to_vec()).collect::<Vec<_>>();
     assert_eq!(keys(batch_of_rows(250..262, 1)), [[0, 255, 250], [1, 5, 0]]);
     assert_eq!(keys(batch_of_rows(254..260, 1)), [&[0, 254][..], &[0, 255], &[1, 3, 0]]);
@@ -98,7 +98,7 @@ fn chunk_ends_at_size_limit_or_prefix_change() {
 }
 
 #[test]
-fn golden_chunk_decodes() {
+fn golden_compressed_chunk_decodes_to_expected_rows() {
     // The header of a frame with 12 bytes, and that of its only block, which is not compressed; then two rows.
     let frame = [0x28, 0xb5, 0x2f, 0xfd, 0x20, 12, 0x61, 0, 0, 1, 2, 2, 0, 7, b'a', 1, 2, 2, 0, 9, b'b'];
     let inner = new_store();
@@ -109,7 +109,7 @@ fn golden_chunk_decodes() {
 }
 
 #[test]
-fn damaged_chunk_returns_error() {
+fn reading_damaged_row_chunk_returns_error() {
     let huge = zstd::bulk::compress(batch_of_rows(0..2, CHUNK_BYTES_MAX).as_bytes(), 1).unwrap();
     for damaged in [vec![], vec![FORMAT + 1], vec![FORMAT, 1, 2], [&[FORMAT], &huge[..]].concat()] {
         let inner = new_store();
@@ -125,7 +125,7 @@ fn damaged_chunk_returns_error() {
 }
 
 #[test]
-fn delete_splits_chunk_into_rows() {
+fn deleting_one_row_splits_its_chunk_into_single_rows() {
     let inner = new_store();
     let chunked = ChunkedStore::wrap(Arc::clone(&inner), LOGS);
     chunked.write(pack(batch_of_rows(0..300, 1), LOGS, 4).unwrap()).unwrap();
@@ -182,7 +182,7 @@ impl StateStore for SplittingStore {
 }
 
 #[test]
-fn chunk_split_during_scan_yields_rows_once() {
+fn scan_returns_rows_once_if_chunk_is_split_concurrently() {
     for reverse in [false, true] {
         let inner = new_store();
         inner.write(pack(batch_of_rows(250..520, 1), LOGS, 4).unwrap()).unwrap();

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn worker_error_is_returned() {
+    fn parallel_multi_get_returns_worker_error() {
         let keys: Vec<Vec<u8>> = (0..50).map(|index| vec![index]).collect();
         let get = |key: &[u8]| if key == [37] { Err(io::Error::other("damaged")) } else { Ok(None) };
         assert_eq!(read_parallel(&keys, 1, &get, THREADS_MAX).unwrap_err().to_string(), "damaged");

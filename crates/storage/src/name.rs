@@ -23,7 +23,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn only_plain_names_are_valid() {
+    fn file_name_validation_rejects_paths_and_special_characters() {
         for good in ["000012.sst", "MANIFEST-000005", "g65535", "CURRENT", "a_b-c.d"] {
             assert!(validate(good).is_ok(), "{good}");
         }
@@ -34,7 +34,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn valid_name_is_single_path_component(name: String) {
+        fn valid_file_name_is_single_path_component(name: String) {
             if validate(&name).is_ok() {
                 let path = std::path::Path::new(&name);
                 let parts: Vec<_> = path.components().collect();

@@ -149,7 +149,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn engines_agree_across_operations_and_crashes(
+    fn rocks_and_memory_engines_agree_across_operations_and_crashes(
         operations in prop::collection::vec(operation(), 1..40), is_encrypted: bool,
     ) {
         let options = || {
@@ -181,7 +181,7 @@ proptest! {
     }
 
     #[test]
-    fn cached_ranges_match_snapshot_rows(
+    fn range_cache_values_match_snapshot_rows(
         steps in prop::collection::vec((operation(), 0..STORES.len(), 0_u8..4, any::<prop::sample::Index>()), 1..60),
     ) {
         let directory = tempfile::tempdir().expect("a directory");

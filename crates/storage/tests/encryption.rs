@@ -78,7 +78,7 @@ fn encrypted_disk_contains_no_plaintext() {
 }
 
 #[test]
-fn data_opens_only_with_its_key() {
+fn encrypted_data_directory_opens_only_with_its_key() {
     let directory = tempfile::tempdir().expect("a directory");
     drop(write_marker(&open(directory.path(), file_cipher(1)).expect("it opens"), 1));
     assert!(matches!(open(directory.path(), FileCipher::plain()), Err(OpenError::MissingKey)));
@@ -88,7 +88,7 @@ fn data_opens_only_with_its_key() {
 }
 
 #[test]
-fn plaintext_data_migrates_to_encrypted() {
+fn plaintext_data_directory_is_migrated_to_encryption() {
     let directory = tempfile::tempdir().expect("a directory");
     let engine = open(directory.path(), FileCipher::plain()).expect("it opens");
     let store = write_marker(&engine, 1);
@@ -110,7 +110,7 @@ fn plaintext_data_migrates_to_encrypted() {
 }
 
 #[test]
-fn checkpoint_transfers_between_different_keys() {
+fn checkpoint_is_transferable_between_nodes_with_different_keys() {
     let keys = [FileCipher::plain(), file_cipher(1), file_cipher(2)];
     for from in &keys {
         for to in &keys {
@@ -175,7 +175,7 @@ fn compaction_waits_for_older_snapshots() {
 }
 
 #[test]
-fn rotation_is_safe_during_writes_and_checkpoints() {
+fn key_rotation_is_safe_during_writes_and_checkpoints() {
     const WRITES: u64 = 40;
     let directory = tempfile::tempdir().expect("a directory");
     let root = RootKey::new(keyring::Secret::from_bytes([1; 32]));

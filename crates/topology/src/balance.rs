@@ -65,7 +65,7 @@ pub(crate) fn plan_rebalance(facts: ClusterFacts<'_>) -> ChangePlan {
 /// Plans to move only leaders, if that leaves the busiest node of a region fewer groups to lead.
 pub(crate) fn plan_leader_spread(facts: ClusterFacts<'_>) -> Option<ChangePlan> {
     let mut next = facts.topology.next();
-    let mut helps = false;
+    let mut is_improvement = false;
     let busiest_count = |leaders: Vec<NodeId>| {
         leaders.iter().map(|leader| leaders.iter().filter(|other| *other == leader).count()).max()
     };
@@ -73,9 +73,9 @@ pub(crate) fn plan_leader_spread(facts: ClusterFacts<'_>) -> Option<ChangePlan> 
         spread_leaders(&mut next, region);
         let current = next.group_ids().filter_map(|group| Some(facts.survey.leader(&next, region, group)?.0));
         let planned = next.group_ids().filter_map(|group| next.voters(region, group).first().copied());
-        helps |= busiest_count(planned.collect()) < busiest_count(current.collect());
+        is_improvement |= busiest_count(planned.collect()) < busiest_count(current.collect());
     }
-    helps.then(|| ChangePlan::new("spread the leaders".into(), next))
+    is_improvement.then(|| ChangePlan::new("spread the leaders".into(), next))
 }
 
 pub(crate) fn plan_partition_move(
@@ -126,8 +126,9 @@ fn spread_over_racks(next: &mut Topology, regions: &[RegionId], facts: ClusterFa
             let candidates = active_nodes(topology, region)
                 .into_iter()
                 .filter(|node| !voters.contains(node) && budget.fits(*node, size_bytes));
-            let mates = |node: &NodeId| count_in_same_rack(topology, *node, &voters);
-            let better = candidates.min_by_key(mates).filter(|node| mates(node) < mates(&worst));
+            let rack_neighbours = |node: &NodeId| count_in_same_rack(topology, *node, &voters);
+            let better =
+                candidates.min_by_key(rack_neighbours).filter(|node| rack_neighbours(node) < rack_neighbours(&worst));
             voters.insert(index, better.unwrap_or(worst));
             if better.is_none() {
                 break;

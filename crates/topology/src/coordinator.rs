@@ -119,7 +119,7 @@ pub(crate) fn start_change(
     facts: ClusterFacts<'_>,
     change: ChangeKind,
     plan: ChangePlan,
-    by: String,
+    author: String,
 ) -> TopologyUpdate {
     let ChangePlan { title, mut update, .. } = plan;
     let id = update.topology.epoch;
@@ -127,7 +127,7 @@ pub(crate) fn start_change(
     update.topology.running = Some(match update.topology.running.take() {
         Some(running) => RunningChange { title, ..running },
         None => {
-            RunningChange { id, change, title, author: by, started_ms: facts.now_ms, stage: 0, previous_layout: before }
+            RunningChange { id, change, title, author, started_ms: facts.now_ms, stage: 0, previous_layout: before }
         }
     });
     update
@@ -196,8 +196,8 @@ async fn next_step(service: &TopologyService, facts: ClusterFacts<'_>, running: 
         ChangeKind::SetRack(..) | ChangeKind::SetHealing(_) => finish(),
         ChangeKind::AddGroups(_) => crate::groups::step(facts),
         ChangeKind::Rebalance => {
-            let waiting = [rebalance_waits(facts), recordings::relief_waits(&service.node, facts).await].concat();
-            ChangeStep::wait_or(waiting, || {
+            let wait_reasons = [rebalance_waits(facts), recordings::relief_waits(&service.node, facts).await].concat();
+            ChangeStep::wait_or(wait_reasons, || {
                 let mut next = topology.next();
                 next.extension.shed_slots.retain(|_, slots| !slots.is_empty());
                 ChangeStep::finish(next)
@@ -215,19 +215,19 @@ async fn next_step(service: &TopologyService, facts: ClusterFacts<'_>, running: 
 fn rebalance_waits(facts: ClusterFacts<'_>) -> Vec<String> {
     let topology = facts.topology;
     let serving = topology.cluster.regions.iter().filter(|region| topology.is_serving(region.id));
-    let mut waiting: Vec<String> = serving.flat_map(|region| region_waits(facts, region.id)).collect();
-    waiting.sort();
-    waiting.dedup();
-    waiting.extend(partition_waits(facts));
-    if !waiting.is_empty() {
-        return waiting;
+    let mut wait_reasons: Vec<String> = serving.flat_map(|region| region_waits(facts, region.id)).collect();
+    wait_reasons.sort();
+    wait_reasons.dedup();
+    wait_reasons.extend(partition_waits(facts));
+    if !wait_reasons.is_empty() {
+        return wait_reasons;
     }
     for ((region, group), voters) in
         topology.layout.replicas.iter().filter(|((group_region, _), _)| topology.is_serving(*group_region))
     {
         for (node, _) in facts.survey.replicas(topology, *region, *group) {
             if !topology.target_members(*region, *group).contains(&node) {
-                waiting.push(format!("{} deletes its replica of group {}", topology.node_name(node), group.get()));
+                wait_reasons.push(format!("{} deletes its replica of group {}", topology.node_name(node), group.get()));
             }
         }
         let leader = facts.survey.leader(topology, *region, *group).map(|(node, _)| node);
@@ -235,10 +235,10 @@ fn rebalance_waits(facts: ClusterFacts<'_>) -> Vec<String> {
             facts.survey.is_reachable(**node) && topology.node_state(**node) == Some(NodeState::Active)
         };
         if let Some(first) = voters.first().filter(can_lead).filter(|first| Some(**first) != leader) {
-            waiting.push(format!("{} takes the lead of group {}", topology.node_name(*first), group.get()));
+            wait_reasons.push(format!("{} takes the lead of group {}", topology.node_name(*first), group.get()));
         }
     }
-    waiting
+    wait_reasons
 }
 
 /// Returns the nodes that wait for their admission. In a new region, the founder comes first.
@@ -271,27 +271,29 @@ pub(crate) async fn run(service: &TopologyService) {
             let _ = changes.changed().await;
             continue;
         }
-        let mut waiting = match node.control.group.is_leader() {
+        let mut wait_reasons = match node.control.group.is_leader() {
             true => run_round(service).await.unwrap_or_else(|problem| vec![problem.to_string()]),
             false => Vec::new(),
         };
-        let previous_bytes =
-            std::mem::replace(&mut copied_bytes, copy_progress.poll(node, if is_busy { &waiting } else { &[] }).await);
-        waiting.extend((copied_bytes > 0).then(|| format!("{} done so far", format_size(copied_bytes))));
+        let previous_bytes = std::mem::replace(
+            &mut copied_bytes,
+            copy_progress.poll(node, if is_busy { &wait_reasons } else { &[] }).await,
+        );
+        wait_reasons.extend((copied_bytes > 0).then(|| format!("{} done so far", format_size(copied_bytes))));
         let title = running_title(&topology);
         let (previous_title, previous) = service.progress.lock().clone();
-        let has_progressed = waiting.is_empty()
-            || previous.waiting != waiting
+        let has_progressed = wait_reasons.is_empty()
+            || previous.waiting != wait_reasons
             || previous_title != title
             || copied_bytes > previous_bytes;
         if has_progressed {
             last_progress = Instant::now();
-            *service.progress.lock() = (title, ChangeProgress { waiting, is_stalled: false });
+            *service.progress.lock() = (title, ChangeProgress { waiting: wait_reasons, is_stalled: false });
         } else if let Some(running) = topology.running.as_ref().filter(|_| last_progress.elapsed() >= STALLED_AFTER) {
             service.progress.lock().1.is_stalled = true;
             let draft =
                 service.system_draft(audit::Action::TopologyStalled, change_resource(running.id), &running.title);
-            let draft = AuditDraft { refused: waiting.into_iter().next(), ..draft };
+            let draft = AuditDraft { refused: wait_reasons.into_iter().next(), ..draft };
             if node.propose_control(&ControlCommand::Audit(draft)).await.is_ok() {
                 last_progress = Instant::now();
             }
@@ -328,13 +330,13 @@ async fn run_round(service: &TopologyService) -> ApiResult<Vec<String>> {
         return Ok([admit_next_node(service, facts).await?, partition_waits(facts)].concat());
     };
     let (action, mut update, text) = match next_step(service, facts, running).await {
-        ChangeStep::Wait(waiting) => {
+        ChangeStep::Wait(wait_reasons) => {
             // A change of healing may be waiting for the very node that joins.
             let topology = &without_healing(facts.topology, now_ms);
             if topology.running.is_none() {
                 admit_next_node(service, ClusterFacts { topology, ..facts }).await?;
             }
-            return Ok(waiting);
+            return Ok(wait_reasons);
         }
         ChangeStep::Advance(update, text) => (audit::Action::TopologyAdvance, *update, text),
         ChangeStep::Finish(mut update) => {
@@ -359,16 +361,16 @@ fn track_unreachable(service: &TopologyService, topology: &Topology, survey: &Su
 
 /// Starts the admission of a node that has joined and is running. Returns the reasons why none can start.
 async fn admit_next_node(service: &TopologyService, facts: ClusterFacts<'_>) -> ApiResult<Vec<String>> {
-    let mut waiting = Vec::new();
+    let mut wait_reasons = Vec::new();
     for node in joining_nodes(facts.topology) {
         let name = facts.topology.node_name(node);
         let change = ChangeKind::Admit(node);
         if !facts.survey.is_reachable(node) {
-            waiting.push(format!("{name} has joined, and does not respond yet: start it"));
+            wait_reasons.push(format!("{name} has joined, and does not respond yet: start it"));
             continue;
         }
         match plan_change(facts, &change) {
-            Err(refusal) => waiting.push(format!("{name} cannot be admitted: {refusal}")),
+            Err(refusal) => wait_reasons.push(format!("{name} cannot be admitted: {refusal}")),
             Ok(plan) => {
                 let token = facts.topology.tokens.values().find(|token| token.name == name);
                 let draft = service.system_draft(
@@ -382,5 +384,5 @@ async fn admit_next_node(service: &TopologyService, facts: ClusterFacts<'_>) -> 
             }
         }
     }
-    Ok(waiting)
+    Ok(wait_reasons)
 }

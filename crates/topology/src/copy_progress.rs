@@ -43,7 +43,7 @@ pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
 /// The progress of all copies during one wait of the coordinator.
 #[derive(Default)]
 pub(crate) struct CopyProgress {
-    waiting: Vec<String>,
+    wait_reasons: Vec<String>,
     interval_start: Option<Instant>,
     /// The highest count so far, by sender and group.
     furthest_bytes: BTreeMap<(NodeId, GroupId), u64>,
@@ -51,9 +51,9 @@ pub(crate) struct CopyProgress {
 
 impl CopyProgress {
     /// Updates the counts if that is due, and returns their sum. It starts over when the reasons to wait change.
-    pub async fn poll(&mut self, node: &Node, waiting: &[String]) -> u64 {
-        if self.waiting != waiting || waiting.is_empty() {
-            *self = Self { waiting: waiting.to_vec(), ..Self::default() };
+    pub async fn poll(&mut self, node: &Node, wait_reasons: &[String]) -> u64 {
+        if self.wait_reasons != wait_reasons || wait_reasons.is_empty() {
+            *self = Self { wait_reasons: wait_reasons.to_vec(), ..Self::default() };
         }
         if self.interval_start.get_or_insert_with(Instant::now).elapsed() >= POLL_INTERVAL {
             self.interval_start = None;

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_current_or_next_release_may_join() {
+    fn only_nodes_of_current_or_next_release_may_join() {
         let current = JoinRequest::FEATURE_VERSION;
         let versions = [None, Some(current - 1), Some(current), Some(current + 1), Some(current + 2)];
         assert_eq!(

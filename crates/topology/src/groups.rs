@@ -12,7 +12,7 @@ fn groups_max(topology: &Topology) -> u16 {
 }
 
 /// Returns the number of groups with which the largest region can be even: one for each node, and the home group.
-pub(crate) fn wanted_count(topology: &Topology) -> u16 {
+pub(crate) fn target_group_count(topology: &Topology) -> u16 {
     let sizes = topology.cluster.regions.iter().map(|region| active_nodes(topology, region.id).len());
     sizes
         .filter(|nodes| *nodes > REPLICATION_FACTOR)

@@ -234,13 +234,13 @@ impl Healer<'_> {
 
     async fn balance(&mut self, facts: ClusterFacts<'_>) -> Result<(), PlanError> {
         let topology = facts.topology;
-        let wanted = groups::wanted_count(facts.topology);
-        if wanted > topology.group_count() {
+        let target_count = groups::target_group_count(facts.topology);
+        if target_count > topology.group_count() {
             return self
                 .start_change(
                     facts,
-                    ChangeKind::AddGroups(wanted),
-                    coordinator::plan_change(facts, &ChangeKind::AddGroups(wanted))?,
+                    ChangeKind::AddGroups(target_count),
+                    coordinator::plan_change(facts, &ChangeKind::AddGroups(target_count))?,
                 )
                 .await;
         }

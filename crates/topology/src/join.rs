@@ -127,14 +127,14 @@ pub(crate) fn add_joining_node(
 /// Frees the addresses of the node `old` that its replacement wants, and returns whether there were any.
 ///
 /// So no two nodes ever share an address, which nodes of every version check.
-fn release_addresses(next: &mut Topology, old: NodeId, wanted: &NodeAddresses) -> bool {
+fn release_addresses(next: &mut Topology, old: NodeId, requested: &NodeAddresses) -> bool {
     let mut nodes = next.cluster.regions.iter_mut().flat_map(|region| &mut region.nodes);
     let Some(node) = nodes.find(|node| node.id == old) else { return false };
     let mut is_released = false;
-    for (address, wanted_address) in
-        [(&mut node.link, &wanted.link), (&mut node.api, &wanted.api), (&mut node.metrics, &wanted.metrics)]
+    for (address, requested_address) in
+        [(&mut node.link, &requested.link), (&mut node.api, &requested.api), (&mut node.metrics, &requested.metrics)]
     {
-        if *address == *wanted_address {
+        if *address == *requested_address {
             address.host = crate::nodes::unresolvable_host(old);
             is_released = true;
         }

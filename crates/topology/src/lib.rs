@@ -96,12 +96,12 @@ pub async fn wait_for_admission(node: &Node) {
     let is_admitted = || {
         let topology = node.topology();
         let local_id = node.local.id;
-        let is_wanted =
+        let is_assigned =
             |group: &&consensus::RaftGroup| topology.target_members(node.region.id, group.id()).contains(&local_id);
         let groups = node.data_groups.values().map(|data| &data.group).chain([&node.control.group]);
         topology.node_state(local_id) != Some(NodeState::Joining)
             && !matches!(topology.regions.get(&node.region.id), Some(RegionState::Joining { .. }))
-            && groups.filter(is_wanted).all(consensus::RaftGroup::is_member)
+            && groups.filter(is_assigned).all(consensus::RaftGroup::is_member)
     };
     while !is_admitted() {
         tokio::time::sleep(ADMISSION_POLL_INTERVAL).await;

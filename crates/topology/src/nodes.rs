@@ -27,14 +27,14 @@ pub(crate) fn set_state(next: &mut Topology, node: NodeId, state: NodeState) {
 }
 
 /// Returns the node that a joining one replaces, if that is still there.
-fn replaced_by(topology: &Topology, node: NodeId) -> Option<NodeId> {
+fn node_replaced_by(topology: &Topology, node: NodeId) -> Option<NodeId> {
     topology.members.get(&node)?.replaces.filter(|old| topology.members.contains_key(old))
 }
 
 pub(crate) fn plan_admit(facts: ClusterFacts<'_>, node: NodeId) -> Result<ChangePlan, PlanError> {
     let (region, name) = locate(facts.topology, node)?;
     let mut next = facts.topology.next();
-    let old = replaced_by(&next, node);
+    let old = node_replaced_by(&next, node);
     set_state(&mut next, node, NodeState::Active);
     old.into_iter().for_each(|old| set_state(&mut next, old, NodeState::Draining));
     refill_voters(&mut next, facts.survey, region, old);
@@ -65,21 +65,21 @@ pub(crate) fn step_admit(
     let Ok((region, name)) = locate(facts.topology, node) else { return ChangeStep::finish(facts.topology.next()) };
     let replicas = facts.survey.0.get(&node).map(|report| &report.replicas);
     let holds_group = |group| replicas.and_then(|by_group| by_group.get(&group)).is_some_and(|replica| replica.is_held);
-    let mut waiting = [region_waits(facts, region), catch_up_waits].concat();
-    if waiting.is_empty()
+    let mut wait_reasons = [region_waits(facts, region), catch_up_waits].concat();
+    if wait_reasons.is_empty()
         && !facts.topology.is_evacuated(node)
         && !(holds_group(GroupId::CONTROL) && holds_group(facts.topology.cluster.home_group()))
     {
-        waiting.push(format!("{name} copies the control plane and the platform's records"));
+        wait_reasons.push(format!("{name} copies the control plane and the platform's records"));
     }
-    ChangeStep::wait_or(waiting, || {
+    ChangeStep::wait_or(wait_reasons, || {
         let mut next = facts.topology.next();
         if let Some(model::topology::RegionState::Joining { .. }) = next.regions.get(&region) {
             next.regions.remove(&region);
             refill_control_voters(&mut next, facts.survey, None);
             return ChangeStep::next_stage(next, format!("region {} serves", facts.topology.region_name(region)));
         }
-        let Some(old) = replaced_by(&next, node) else { return ChangeStep::finish(next) };
+        let Some(old) = node_replaced_by(&next, node) else { return ChangeStep::finish(next) };
         let is_dead = !facts.survey.is_reachable(old);
         // A node whose address is taken cannot be merely restarting.
         if is_dead && !is_displaced(&next, old) && unreachable_for(old) < DEAD_AFTER {
@@ -227,8 +227,8 @@ pub(crate) fn step_remove(facts: ClusterFacts<'_>, running: &RunningChange, node
     // A node that responds after all gets the time to hand its archive over, and to destroy its key.
     let is_dead = is_dead && !facts.survey.is_reachable(node);
     if running.stage == 0 {
-        if let ChangeStep::Wait(waiting) = step_drain(facts, node) {
-            return ChangeStep::Wait(waiting);
+        if let ChangeStep::Wait(wait_reasons) = step_drain(facts, node) {
+            return ChangeStep::Wait(wait_reasons);
         }
         // The node may have the only archive of events, which a node of the previous release copies.
         let others =
@@ -276,7 +276,7 @@ pub(crate) fn cancel(next: &mut Topology, running: &RunningChange) {
     match running.change {
         // As a joining node it would be admitted again at once.
         ChangeKind::Admit(node) => {
-            replaced_by(next, node).into_iter().for_each(|old| set_state(next, old, NodeState::Active));
+            node_replaced_by(next, node).into_iter().for_each(|old| set_state(next, old, NodeState::Active));
             next.members.entry(node).and_modify(|member| member.replaces = None);
             set_state(next, node, NodeState::Draining);
         }

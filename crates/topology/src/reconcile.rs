@@ -60,12 +60,12 @@ pub(crate) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
     calls.register(node, |node, _: Peer, GetReplicaStatus(id)| async move {
         let group = raft_group(&node, id)?;
         let topology = node.topology();
-        let is_wanted = |other: GroupId| topology.voters(node.region.id, other).contains(&node.local.id);
+        let is_target_voter = |other: GroupId| topology.voters(node.region.id, other).contains(&node.local.id);
         let is_copying = node
             .data_groups
             .iter()
             .take(id.get().into())
-            .any(|(other, data)| is_wanted(*other) && !data.group.has_joined());
+            .any(|(other, data)| is_target_voter(*other) && !data.group.has_joined());
         Some(ReplicaStatus {
             applied: group.applied_index().filter(|_| group.has_joined()),
             is_ready_to_copy: !is_copying,
@@ -85,8 +85,8 @@ struct LeaderView<'a> {
     members: &'a Members,
     status: &'a GroupStatus,
     /// The wanted voters, and all wanted members.
-    wanted_voters: BTreeSet<NodeId>,
-    wanted_members: BTreeSet<NodeId>,
+    target_voters: BTreeSet<NodeId>,
+    target_members: BTreeSet<NodeId>,
 }
 
 /// Runs until the node stops.
@@ -118,16 +118,16 @@ async fn reconcile(node: &Node, group: &RaftGroup, catch_up_target: &mut Option<
     let status = group.status();
     let id = group.id();
     let voters: BTreeSet<NodeId> = topology.voters(node.region.id, id).iter().copied().collect();
-    let wanted = topology.target_members(node.region.id, id);
+    let target_members = topology.target_members(node.region.id, id);
     let view = LeaderView {
         node,
         topology: &topology,
         members: &members,
         status: &status,
-        wanted_voters: voters,
-        wanted_members: wanted,
+        target_voters: voters,
+        target_members,
     };
-    if view.wanted_voters.is_empty() || view.matches_layout() {
+    if view.target_voters.is_empty() || view.matches_layout() {
         return true;
     }
     let (committed, _) = *catch_up_target.get_or_insert((status.committed.unwrap_or(0), Instant::now()));
@@ -169,8 +169,8 @@ impl LeaderView<'_> {
     }
 
     fn matches_layout(&self) -> bool {
-        self.members.voters == self.wanted_voters
-            && self.members.learners.iter().eq(self.wanted_members.difference(&self.wanted_voters))
+        self.members.voters == self.target_voters
+            && self.members.learners.iter().eq(self.target_members.difference(&self.target_voters))
             && self.better_leader().is_none()
     }
 
@@ -180,13 +180,13 @@ impl LeaderView<'_> {
         let topology = self.topology;
         let is_active = |id: NodeId| topology.node_state(id) == Some(NodeState::Active);
         let can_lead = |id: &NodeId| *id != local_id && self.members.voters.contains(id) && self.is_live(*id);
-        let wanted = topology.voters(self.node.region.id, self.status.group);
+        let ordered_voters = topology.voters(self.node.region.id, self.status.group);
         let preference = |id: &NodeId| (is_active(*id), self.status.matched.get(id).copied());
-        if !self.wanted_voters.contains(&local_id) {
-            return wanted.iter().copied().filter(can_lead).max_by_key(preference);
+        if !self.target_voters.contains(&local_id) {
+            return ordered_voters.iter().copied().filter(can_lead).max_by_key(preference);
         }
         if !is_active(local_id) {
-            return wanted.iter().copied().filter(|id| can_lead(id) && is_active(*id)).max_by_key(preference);
+            return ordered_voters.iter().copied().filter(|id| can_lead(id) && is_active(*id)).max_by_key(preference);
         }
         let is_rebalanced = topology.running.as_ref().is_some_and(|running| running.change == ChangeKind::Rebalance);
         // A change of leader would interrupt the move of a partition.
@@ -195,7 +195,7 @@ impl LeaderView<'_> {
             .data_groups
             .get(&self.status.group)
             .is_none_or(|data| !data.machine.moving_partitions().is_empty());
-        wanted.first().copied().filter(|id| is_rebalanced && !is_moving && can_lead(id) && is_active(*id))
+        ordered_voters.first().copied().filter(|id| is_rebalanced && !is_moving && can_lead(id) && is_active(*id))
     }
 
     async fn replica_status(&self, id: NodeId) -> Option<ReplicaStatus> {
@@ -206,31 +206,31 @@ impl LeaderView<'_> {
     async fn next_action(&self, committed: u64) -> Option<ReconcileAction> {
         let members = self.members;
         let group = self.status.group;
-        for missing in self.wanted_members.iter().copied().filter(|id| !members.contains(*id)) {
+        for missing in self.target_members.iter().copied().filter(|id| !members.contains(*id)) {
             let is_on_all_nodes = group == GroupId::CONTROL || group == self.node.home_group_id();
             if is_on_all_nodes || self.replica_status(missing).await.is_some_and(|status| status.is_ready_to_copy) {
                 return Some(ReconcileAction::ChangeMembers(MembershipStep::AddLearner(missing)));
             }
         }
-        if let Some(unwanted) = members.learners.difference(&self.wanted_members).next() {
+        if let Some(unwanted) = members.learners.difference(&self.target_members).next() {
             return Some(ReconcileAction::ChangeMembers(MembershipStep::RemoveLearner(*unwanted)));
         }
-        if members.voters == self.wanted_voters {
+        if members.voters == self.target_voters {
             return self.better_leader().map(ReconcileAction::TransferLeader);
         }
         let mut ready = members.voters.clone();
-        for learner in self.wanted_voters.intersection(&members.learners) {
+        for learner in self.target_voters.intersection(&members.learners) {
             let is_early = self.node.home_group().machine.has_defect(defects::PROMOTED_EARLY);
             if is_early || self.replica_status(*learner).await.is_some_and(|status| status.applied >= Some(committed)) {
                 ready.insert(*learner);
             }
         }
-        let is_complete = ready.is_superset(&self.wanted_voters);
-        let next = if is_complete && self.wanted_voters.contains(&self.node.local.id) {
-            self.wanted_voters.clone()
+        let is_complete = ready.is_superset(&self.target_voters);
+        let next = if is_complete && self.target_voters.contains(&self.node.local.id) {
+            self.target_voters.clone()
         } else if let Some(to) = self.better_leader().filter(|_| is_complete) {
             return Some(ReconcileAction::TransferLeader(to));
-        } else if is_complete || ready.is_subset(&self.wanted_voters) {
+        } else if is_complete || ready.is_subset(&self.target_voters) {
             // No wanted voter can take the lead yet, or the group has too few voters anyway.
             ready
         } else {

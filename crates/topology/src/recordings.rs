@@ -38,17 +38,18 @@ pub(crate) async fn fetch_backlogs(
 pub(crate) fn backlog_wait(
     facts: ClusterFacts<'_>,
     region: RegionId,
-    arrears: &RepairBacklog,
+    repair_backlog: &RepairBacklog,
     missing: FileTotals,
 ) -> Option<String> {
     let name = facts.topology.region_name(region);
-    if arrears.is_partial {
+    if repair_backlog.is_partial {
         return Some(format!(
             "region {name} checks the copies of recordings and events ({} rows so far)",
-            arrears.checked_rows
+            repair_backlog.checked_rows
         ));
     }
-    let suffix = if arrears.repairable.files == 0 { ", for which nodes that do not respond are needed" } else { "" };
+    let suffix =
+        if repair_backlog.repairable.files == 0 { ", for which nodes that do not respond are needed" } else { "" };
     (missing.files > 0).then(|| format!("region {name} copies {}{suffix}", describe_files(missing)))
 }
 
@@ -82,20 +83,23 @@ pub(crate) async fn drain_waits(node: &Node, facts: ClusterFacts<'_>, node_id: N
         return leftover_wait(node, facts, node_id, true).await;
     }
     let mut total = RepairBacklog::default();
-    fetch_backlogs(node, facts, region, BacklogScope::FullScan).await.values().for_each(|arrears| total.add(arrears));
+    fetch_backlogs(node, facts, region, BacklogScope::FullScan)
+        .await
+        .values()
+        .for_each(|repair_backlog| total.add(repair_backlog));
     backlog_wait(facts, region, &total, total.repairable)
 }
 
 /// Returns the files that are on their way in regions with a relieved disk. The next plan must see their effect.
 pub(crate) async fn relief_waits(node: &Node, facts: ClusterFacts<'_>) -> Vec<String> {
     let topology = facts.topology;
-    let mut waiting = Vec::new();
+    let mut wait_reasons = Vec::new();
     let regions: BTreeSet<RegionId> =
         topology.extension.shed_slots.keys().filter_map(|node_id| topology.node_region(*node_id)).collect();
     for node_id in regions.into_iter().flat_map(|region| facts.reachable_nodes(region)) {
-        waiting.extend(leftover_wait(node, facts, node_id, true).await);
+        wait_reasons.extend(leftover_wait(node, facts, node_id, true).await);
     }
-    waiting
+    wait_reasons
 }
 
 /// Returns the running nodes of a region that may still have files of a tenant that it has left. Any other node removes
@@ -106,16 +110,20 @@ pub(crate) async fn erasure_waits(
     tenant: TenantId,
     region: RegionId,
 ) -> Vec<String> {
-    let mut waiting = Vec::new();
+    let mut wait_reasons = Vec::new();
     if facts.control.all_tables(tenant).any(|table| table.is_bucket()) {
         for node_id in facts.reachable_nodes(region) {
-            waiting.extend(leftover_wait(node, facts, node_id, false).await);
+            wait_reasons.extend(leftover_wait(node, facts, node_id, false).await);
         }
     }
-    waiting
+    wait_reasons
 }
 
-async fn fetch_volumes(node: &Node, facts: ClusterFacts<'_>, region: RegionId) -> BTreeMap<NodeId, RecordingUsage> {
+async fn fetch_recording_usage(
+    node: &Node,
+    facts: ClusterFacts<'_>,
+    region: RegionId,
+) -> BTreeMap<NodeId, RecordingUsage> {
     let nodes = facts.reachable_nodes(region);
     let mut calls = Vec::new();
     for target in &nodes {
@@ -158,11 +166,11 @@ pub(crate) async fn add_to_plan(node: &Node, facts: ClusterFacts<'_>, change: &C
     let stored_bytes = |item: &RecordingUsage| {
         tenant.map_or_else(|| item.bytes.values().sum(), |id| item.bytes.get(&id).copied().unwrap_or(0))
     };
-    let sources = fetch_volumes(node, facts, source_region).await;
+    let sources = fetch_recording_usage(node, facts, source_region).await;
     let total = sources.values().map(stored_bytes).sum::<u64>() / sources.len().clamp(1, REPLICATION_FACTOR) as u64;
     for region in target_regions {
         let mut nodes = topology.nodes_in(region);
-        let target_volumes = fetch_volumes(node, facts, region).await;
+        let target_volumes = fetch_recording_usage(node, facts, region).await;
         nodes.retain(|id| {
             Some(*id) != departing && topology.node_state(*id) != Some(model::topology::NodeState::Draining)
         });

@@ -204,8 +204,8 @@ impl TopologyService {
         let draft = self.node.caller_draft(requester, audit::Action::TopologyChange);
         let values = json!({"change": plan.title, "steps": plan.steps, "only_copies": plan.only_copies});
         let effects = vec![plan.title.clone()];
-        let by = requester.session.account().login.as_str().to_owned();
-        let update = TopologyUpdate { effects, ..coordinator::start_change(facts, change, plan, by) };
+        let author = requester.session.account().login.as_str().to_owned();
+        let update = TopologyUpdate { effects, ..coordinator::start_change(facts, change, plan, author) };
         let draft = with_resource_and_values(
             draft,
             change_resource(update.topology.running.as_ref().map_or(0, |running| running.id)),
@@ -240,7 +240,7 @@ impl TopologyService {
         if evidence.is_empty() || evidence.len() > EVIDENCE_BYTES_MAX || evidence.chars().any(char::is_control) {
             return Err(Problem::invalid("evidence", format!("one line of 1 to {EVIDENCE_BYTES_MAX} bytes")));
         }
-        let by = requester.session.account().login.as_str();
+        let author = requester.session.account().login.as_str();
         let at_ms = self.node.world.clock.wall_ms();
         let draft = self.node.caller_draft(requester, audit::Action::NodeDestroy);
         let draft = with_resource_and_values(draft, format!("nodes/{}", request.node), &json!(evidence));
@@ -250,7 +250,8 @@ impl TopologyService {
             if former.destruction.as_ref().is_some_and(KeyDestruction::is_effective) {
                 return Err(Problem::conflict("the destruction of this node's key or disk is on record already"));
             }
-            former.destruction = Some(KeyDestruction::Attested { at_ms, author: by.into(), evidence: evidence.into() });
+            former.destruction =
+                Some(KeyDestruction::Attested { at_ms, author: author.into(), evidence: evidence.into() });
             Ok(())
         };
         let effects = vec![format!("record that the disk of node {} is destroyed: {evidence}", request.node)];

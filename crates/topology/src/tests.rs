@@ -57,14 +57,14 @@ impl ClusterFixture {
         let address = |port: u16| format!("{name}:{port}").try_into().unwrap();
         let region = "eu".into();
         let zone = "protected".into();
-        let by = String::new();
+        let author = String::new();
         let token = JoinToken {
             name: name.into(),
             region,
             zone,
             rack: None,
             replaces: None,
-            created_by: by,
+            created_by: author,
             expires_ms: 0,
             used_by: None,
         };
@@ -154,7 +154,7 @@ fn rebalance_spreads_voters_over_racks() {
 }
 
 #[test]
-fn plan_rejects_lost_copy_lost_quorum_full_disk() {
+fn node_removal_is_refused_if_copies_quorum_or_space_lack() {
     assert!(ClusterFixture::with_nodes(1).plan_error(&removal(1, false, true)).contains("the last copy"));
     let mut fixture = ClusterFixture::with_nodes(3);
     assert!(fixture.plan_error(&removal(3, false, false)).contains("2 copies instead of 3"));
@@ -187,7 +187,7 @@ fn removed_node_name_and_id_are_not_reused() {
 }
 
 #[test]
-fn home_group_empties_only_into_several_groups() {
+fn rebalance_empties_home_group_only_with_two_other_groups() {
     for (groups, is_emptied) in [(1, false), (2, false), (3, true)] {
         let mut fixture = ClusterFixture::with_groups(groups, 6);
         fixture.apply(&ChangeKind::Rebalance);
@@ -213,13 +213,13 @@ fn replaced_node_gets_time_to_destroy_its_key() {
     let old_is_down = Survey([(new, report)].into());
     let facts = ClusterFacts { control: &control, topology, survey: &old_is_down, now_ms: 59_000 };
     let title = String::new();
-    let by = String::new();
+    let author = String::new();
     let before = topology.layout.clone();
     let running = RunningChange {
         id: 1,
         change: ChangeKind::Admit(new),
         title,
-        author: by,
+        author,
         started_ms: 0,
         stage: 0,
         previous_layout: before,
@@ -243,10 +243,10 @@ fn replaced_node_gets_time_to_destroy_its_key() {
 }
 
 #[test]
-fn each_added_node_adds_capacity() {
+fn rebalance_lowers_load_per_node_as_nodes_are_added() {
     for nodes in 4..=8 {
         let mut fixture = ClusterFixture::with_groups(
-            crate::groups::wanted_count(&ClusterFixture::with_nodes(nodes).topology),
+            crate::groups::target_group_count(&ClusterFixture::with_nodes(nodes).topology),
             nodes,
         );
         fixture.apply(&ChangeKind::Rebalance);
@@ -256,7 +256,7 @@ fn each_added_node_adds_capacity() {
 }
 
 #[test]
-fn full_disk_is_relieved_and_not_refilled() {
+fn rebalance_moves_replicas_off_full_disk_for_good() {
     let mut fixture = ClusterFixture::with_groups(6, 5);
     fixture.apply(&ChangeKind::Rebalance);
     let size = fixture.held_bytes(1) / 9 * 10;
@@ -272,7 +272,7 @@ fn full_disk_is_relieved_and_not_refilled() {
 }
 
 #[test]
-fn full_disk_sheds_slots_and_regains_them() {
+fn recordings_leave_full_disk_and_return_when_it_grows() {
     let mut fixture = ClusterFixture { slot_bytes: 100_000_000, ..ClusterFixture::with_nodes(4) };
     fixture.apply(&ChangeKind::Rebalance);
     let slots = fixture.slot_count(1);
@@ -300,7 +300,7 @@ fn full_disk_sheds_slots_and_regains_them() {
 }
 
 #[test]
-fn full_disk_keeps_slots_that_fit_nowhere_else() {
+fn recordings_stay_on_full_disk_if_others_lack_room() {
     let mut fixture = ClusterFixture { slot_bytes: 100_000_000, ..ClusterFixture::with_nodes(3) };
     fixture.small_disk = Some(256 * fixture.slot_bytes / 9 * 10);
     fixture.apply(&ChangeKind::Rebalance);
@@ -323,7 +323,7 @@ fn node_is_dead_only_if_it_alone_is_unreachable() {
 }
 
 #[test]
-fn drain_during_other_change_appears_in_history() {
+fn automatic_drain_during_another_change_is_recorded_in_history() {
     let mut fixture = ClusterFixture::with_nodes(6);
     let change = ChangeKind::Drain(NodeId::new(5));
     let plan = fixture.plan(&change).unwrap();
@@ -337,7 +337,7 @@ fn drain_during_other_change_appears_in_history() {
 }
 
 #[test]
-fn dead_node_is_drained_and_flapping_is_recorded() {
+fn healing_drains_dead_node_and_records_repeated_outages() {
     let node = NodeId::new(1);
     let dead = |nodes| ClusterFixture { down: [node].into(), ..ClusterFixture::with_nodes(nodes) };
     let heal = |fixture: &ClusterFixture| {

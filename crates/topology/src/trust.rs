@@ -36,8 +36,8 @@ pub(crate) fn register(calls: &mut CallRegistry, service: &Arc<TopologyService>)
 }
 
 /// Records the certificates that this node uses now. `api_pem` is that of its API.
-pub fn set_certificates(service: &TopologyService, held: ActiveCertificates, api_pem: String) {
-    *service.certificates.lock() = Some((held, api_pem));
+pub fn set_certificates(service: &TopologyService, certificates: ActiveCertificates, api_pem: String) {
+    *service.certificates.lock() = Some((certificates, api_pem));
 }
 
 /// Pins this node's key, and takes rotations from step to step while it leads the control group. Runs until it stops.
@@ -62,14 +62,14 @@ async fn run_round(service: &TopologyService) -> ApiResult<()> {
 
 /// Adds an online authority and the keys of the responding nodes to the first topology.
 pub(crate) async fn add_initial_trust(service: &TopologyService, next: &mut Topology) -> ApiResult<()> {
-    let Some(held) = report::local_certificates(service) else { return Ok(()) };
+    let Some(certificates) = report::local_certificates(service) else { return Ok(()) };
     let reports = report::collect(&service.node, next).await;
     next.trust.pinned_keys.extend(reports.iter().map(|(id, report)| (*id, report.held.link.key)));
     // An adoption that a second person has yet to approve must leave no key behind.
     if service.node.control().has_change_control(model::TenantId::PLATFORM) {
         return Ok(());
     }
-    authority::add_at_adoption(service, next, held).await
+    authority::add_at_adoption(service, next, certificates).await
 }
 
 /// Returns the text of a token, which names a node's API and its key. That node hands out the region's audit key, so it
@@ -77,8 +77,8 @@ pub(crate) async fn add_initial_trust(service: &TopologyService, next: &mut Topo
 pub(crate) async fn token_text(service: &TopologyService, secret: &[u8; 32], region: &str) -> api::ApiResult<String> {
     let topology = service.node.topology();
     let mut server = (service.node.local.id, [0; 32]);
-    if let Some(held) = report::local_certificates(service) {
-        server.1 = held.api.key;
+    if let Some(certificates) = report::local_certificates(service) {
+        server.1 = certificates.api.key;
         if let Some(region) =
             topology.cluster.region_by_name(region).filter(|candidate| candidate.id != service.node.region.id)
         {

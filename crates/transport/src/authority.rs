@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn renew_preserves_names_and_extends_validity() {
+    fn certificate_renewal_preserves_names_and_extends_validity() {
         let authority = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
         let later_ms = NOW_MS + 300 * 24 * 60 * 60 * 1_000;
         let old = authority.issue_node(&eu_1(), NOW_MS, &CountingEntropy).expect("issues");
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn issue_rejects_foreign_or_invalid_cluster() {
+    fn certificate_authority_rejects_foreign_or_invalid_cluster_name() {
         let authority = CertificateAuthority::create_offline("other", NOW_MS, &CountingEntropy).expect("creates");
         assert!(matches!(authority.issue_node(&eu_1(), NOW_MS, &CountingEntropy), Err(AuthorityError::Name { .. })));
         assert!(matches!(
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn load_rejects_wrong_key_or_leaf_certificate() {
+    fn loading_authority_rejects_wrong_key_or_leaf_certificate() {
         let authority = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
         let other = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
         assert!(matches!(
@@ -498,7 +498,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_text_never_panics(certificate in "\\PC{0,200}", key in "\\PC{0,200}", now_ms: u64) {
+        fn certificate_authority_never_panics_on_arbitrary_input(certificate in "\\PC{0,200}", key in "\\PC{0,200}", now_ms: u64) {
             let _ = CertificateAuthority::load(&certificate, &key);
             let _ = may_cross_sign(&certificate);
             let _ = CertificateAuthority::create_offline("mesh", now_ms, &CountingEntropy);

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn hello_and_welcome_round_trip() {
+    fn handshake_hello_and_welcome_round_trip_through_encoding() {
         let hello = Hello { boot_id: 7, expected: NodeId::new(9), is_bulk: true };
         for hello in [hello, Hello { is_bulk: false, ..hello }] {
             assert_eq!(Hello::decode(&hello.encode()), Some(hello));
@@ -265,7 +265,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_decode_from_any_chunking(
+        fn frame_decoder_handles_input_split_at_any_point(
             frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 0..8),
             chunk in 1_usize..100,
         ) {
@@ -292,7 +292,7 @@ mod tests {
         }
 
         #[test]
-        fn responses_decode_from_any_chunking(body in proptest::collection::vec(any::<u8>(), 0..300), chunk in 1_usize..100) {
+        fn call_response_decoder_handles_input_split_at_any_point(body in proptest::collection::vec(any::<u8>(), 0..300), chunk in 1_usize..100) {
             let body = Bytes::from(body);
             let wire = [&[0], encode_length(&body).as_slice(), &body].concat();
             let mut decoder = Decoder::default();
@@ -306,7 +306,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic(chunks in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 0..8)) {
+        fn frame_decoder_never_panics_on_arbitrary_bytes(chunks in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 0..8)) {
             let mut frame_decoder = Decoder::default();
             let mut response_decoder = Decoder::default();
             let mut header_decoder = Decoder::default();

@@ -215,7 +215,7 @@ mod tests {
     const NAME: &str = "spiffe://mesh/env/qa/region/3-eu-west/node/7-eu-1/zone/protected";
 
     #[test]
-    fn identity_round_trips_through_uri() {
+    fn node_identity_round_trips_through_spiffe_uri() {
         let identity: NodeIdentity = NAME.parse().expect("well formed");
         assert_eq!((identity.region, identity.node), (RegionId::new(3), NodeId::new(7)));
         assert_eq!((identity.region_name.as_str(), identity.node_name.as_str()), ("eu-west", "eu-1"));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_uri_is_rejected() {
+    fn malformed_node_identity_uri_is_rejected() {
         for (from, to) in [
             ("spiffe", "https"),
             ("mesh", "Mesh"),
@@ -245,7 +245,7 @@ mod tests {
 
     // Invariant (encryption): A certificate of another cluster, environment, region or zone is refused.
     #[test]
-    fn wrong_cluster_environment_region_or_zone_fails() {
+    fn peer_with_wrong_cluster_environment_region_or_zone_is_rejected() {
         let ours: NodeIdentity = NAME.parse().expect("well formed");
         let known_peer = ours.peer();
         let check = |change: fn(&mut NodeIdentity)| {
@@ -263,12 +263,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_certificates_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
+        fn node_identity_parser_never_panics_on_arbitrary_certificates(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
             let _ = NodeIdentity::from_certificate(&bytes);
         }
 
         #[test]
-        fn arbitrary_names_never_panic(name in "spiffe://[a-z/0-9-]{0,80}|\\PC{0,80}") {
+        fn node_identity_parser_never_panics_on_arbitrary_uris(name in "spiffe://[a-z/0-9-]{0,80}|\\PC{0,80}") {
             if let Ok(identity) = name.parse::<NodeIdentity>() {
                 prop_assert_eq!(identity.to_string(), name);
             }

@@ -14,7 +14,7 @@ async fn audit_entries(auditor: &Client, query: &str) -> Vec<Value> {
 
 // Invariant (audit): Logins, views and changes are in the audit log with old and new values.
 #[tokio::test]
-async fn audit_log_records_all_actions_and_verifies() {
+async fn audit_log_contains_every_action_and_passes_verification() {
     let cluster = TestCluster::start("eu", "1").await;
     let anonymous = cluster.client("eu-1");
     let admin = people::login_first_admin(&cluster, &anonymous).await;
@@ -93,7 +93,7 @@ fn read_keys(entries: &[Value]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn combined_reads_are_logged_once_despite_crash() {
+async fn combined_reads_are_audited_once_despite_node_crash() {
     let mut cluster = TestCluster::start("eu", "3").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let TestTenant { admin: tenant_admin, agent } = TestTenant::create(&admin, "acme").await;
@@ -152,7 +152,7 @@ async fn combined_reads_are_logged_once_despite_crash() {
 }
 
 #[tokio::test]
-async fn tenant_auditor_sees_only_own_entries() {
+async fn tenant_auditor_sees_only_that_tenants_audit_entries() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let acme = TestTenant::create(&admin, "acme").await;
@@ -174,7 +174,7 @@ async fn tenant_auditor_sees_only_own_entries() {
 }
 
 #[tokio::test]
-async fn log_is_served_in_tile_format() {
+async fn audit_log_is_served_as_checkpoint_and_tiles() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let logs = admin.get("/v1/audit/logs").await.assert_status(200).json();

@@ -38,7 +38,7 @@ pub async fn restore_and_expect(fixture: &mut Fixture, names: &[&str]) {
 }
 
 #[tokio::test]
-async fn missing_backup_file_starts_new_chain() {
+async fn new_backup_chain_starts_when_backup_file_is_missing() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "first").await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -55,7 +55,7 @@ async fn missing_backup_file_starts_new_chain() {
 }
 
 #[tokio::test]
-async fn missing_recordings_and_old_chains_raise_alert() {
+async fn files_missing_from_backups_raise_an_alert() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "first").await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -76,7 +76,7 @@ async fn missing_recordings_and_old_chains_raise_alert() {
 }
 
 #[tokio::test]
-async fn damaged_old_chain_fails_backup_measure() {
+async fn backup_measure_fails_when_earlier_chain_is_damaged() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     expect_success(&fixture.run("controls setup"));
     back_up(&fixture.cluster, &fixture.admin);
@@ -93,7 +93,7 @@ async fn damaged_old_chain_fails_backup_measure() {
 }
 
 #[tokio::test]
-async fn trial_skips_backups_and_foreign_backups_are_reported() {
+async fn trial_restore_writes_no_backups_and_foreign_ones_are_reported() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "first").await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -128,7 +128,7 @@ async fn trial_skips_backups_and_foreign_backups_are_reported() {
 }
 
 #[tokio::test]
-async fn regions_restore_together_despite_shorter_backups() {
+async fn point_in_time_restore_tolerates_region_whose_backups_end_earlier() {
     let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu", "us"]).await;
     fixture.write_sample("us-1", "backed-up").await;
     back_up(&fixture.cluster, &fixture.cluster.client("us-1").with_token(fixture.admin.token.as_ref().unwrap()));
@@ -205,7 +205,7 @@ fn prolong_full_backup(fixture: &Fixture, region: &str, restore_time: &str) {
 }
 
 #[tokio::test]
-async fn restores_time_during_partition_move_backup() {
+async fn point_in_time_restore_works_during_partition_move_backup() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "erased").await;
     expect_success(&fixture.run("cluster add-groups --total 4 --yes"));
@@ -245,7 +245,7 @@ async fn restores_time_during_partition_move_backup() {
 }
 
 #[tokio::test]
-async fn restores_time_during_tenant_move_backups() {
+async fn point_in_time_restore_works_during_tenant_move_backups() {
     const NODES: [&str; 2] = ["eu-1", "us-1"];
     let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "old").await;

@@ -18,7 +18,7 @@ fn backup_alerts(fixture: &Fixture) -> String {
 }
 
 #[tokio::test]
-async fn rolled_back_region_starts_new_chain_and_alerts() {
+async fn region_rollback_causes_new_backup_chain_and_alert() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     let [data, snapshot, backups, unmounted] =
         ["nodes/eu-1/data", "snapshot", "backups", "away"].map(|name| fixture.cluster.path(name));
@@ -62,7 +62,7 @@ fn last_backup_time(fixture: &Fixture) -> String {
 }
 
 #[tokio::test]
-async fn restore_rejects_only_times_with_clock_skew() {
+async fn restore_rejects_only_times_affected_by_clock_skew() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "first").await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -125,7 +125,7 @@ async fn restore_rejects_only_times_with_clock_skew() {
 }
 
 #[tokio::test]
-async fn advised_restore_recovers_audit_log_after_disk_loss() {
+async fn restore_suggested_by_status_recovers_lost_audit_log() {
     let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "anna").await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -176,7 +176,7 @@ async fn advised_restore_recovers_audit_log_after_disk_loss() {
 }
 
 #[tokio::test]
-async fn restart_does_not_advance_backup_metric() {
+async fn node_restart_does_not_advance_backup_coverage_metric() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     let moment_ms = back_up(&fixture.cluster, &fixture.admin)["moment_ms"].as_f64().unwrap();
     fixture.cluster.stop("eu-1").await;
@@ -233,7 +233,7 @@ fn rewrite_manifests(fixture: &Fixture, first_number: u64, change: impl Fn(&Valu
 }
 
 #[tokio::test]
-async fn misdated_and_forked_legacy_chains_are_detected() {
+async fn misdated_or_forked_backups_from_older_releases_are_detected() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     let first = back_up(&fixture.cluster, &fixture.admin)["number"].as_u64().unwrap();
     fixture.write_sample("eu-1", "ahead").await;

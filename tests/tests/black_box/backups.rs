@@ -80,7 +80,7 @@ pub fn list_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn table_is_restored_beside_live_table() {
+async fn table_restore_creates_new_table_and_keeps_live_one() {
     let cluster = start_with_backups("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let acme = TestTenant::create(&admin, "acme").await;
@@ -199,7 +199,7 @@ fn run_backup_zone_once(cluster: &TestCluster, signer: &Value) -> String {
 }
 
 #[tokio::test]
-async fn test_restores_are_audited_and_damage_opens_incident() {
+async fn restore_tests_are_audited_and_damaged_backup_opens_incident() {
     let mut cluster = start_with_backups("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let soc = create_user(&admin, "sam-watch", "platform", json!([{"role": "soc"}])).await;
@@ -244,7 +244,7 @@ async fn test_restores_are_audited_and_damage_opens_incident() {
 }
 
 #[tokio::test]
-async fn swapped_table_keeps_constraints_and_erasures() {
+async fn restored_table_keeps_constraints_and_erasures_after_swap() {
     let cluster = start_with_backups("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let acme = TestTenant::create(&admin, "acme").await;
@@ -315,7 +315,7 @@ async fn swapped_table_keeps_constraints_and_erasures() {
 }
 
 #[tokio::test]
-async fn full_backup_heals_damaged_chain() {
+async fn full_backup_replaces_damaged_backup_chain() {
     let mut cluster = start_with_backups("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let acme = TestTenant::create(&admin, "acme").await;

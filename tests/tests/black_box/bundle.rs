@@ -39,7 +39,7 @@ fn create_bundle(cluster: &TestCluster, name: &str, api: &str, token: &str) -> B
 }
 
 #[tokio::test]
-async fn bundle_has_node_state_but_no_secrets() {
+async fn support_bundle_contains_node_state_but_no_secrets() {
     let receiver = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let configure = |cluster: &TestCluster| {
         std::fs::write(cluster.path("nodes/eu-1/marked.token"), "marked-token-of-more-than-32-bytes").unwrap();

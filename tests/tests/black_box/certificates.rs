@@ -76,7 +76,7 @@ async fn original_ca_file_stays_valid_for_years() {
 }
 
 #[tokio::test]
-async fn legacy_ca_signs_nodes_and_alerts_on_expiry() {
+async fn legacy_ca_can_sign_api_certificates_and_expiry_is_reported() {
     let listener = std::sync::OnceLock::new();
     let use_legacy_ca = |cluster: &TestCluster| {
         let mut openssl = Command::new("openssl");

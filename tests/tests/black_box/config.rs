@@ -23,7 +23,7 @@ fn assert_rejected(cluster: &TestCluster, file: &str, change: impl Fn(String) ->
 }
 
 #[test]
-fn first_release_raft_timings_are_accepted() {
+fn config_check_accepts_raft_timings_of_first_release() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let path = cluster.config_path("eu-1");
     let text = std::fs::read_to_string(cluster.config_path("eu-1")).unwrap();
@@ -36,7 +36,7 @@ fn first_release_raft_timings_are_accepted() {
 
 // Invariant (input): Wrong configuration is refused with file, line and reason.
 #[test]
-fn invalid_config_reports_file_line_and_reason() {
+fn config_error_includes_file_line_and_reason() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let checked = holdfast(&["check-config", &cluster.config_path("eu-1")]);
     assert!(checked.status.success(), "{}", output_text(&checked));
@@ -83,7 +83,7 @@ fn invalid_config_reports_file_line_and_reason() {
 }
 
 #[test]
-fn empty_rules_folder_warns() {
+fn config_check_warns_about_empty_rules_folder() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let rules = cluster.path("rules");
     std::fs::create_dir_all(Path::new(&rules).join("linux")).unwrap();
@@ -96,7 +96,7 @@ fn empty_rules_folder_warns() {
 }
 
 #[test]
-fn risky_settings_are_accepted_with_warning() {
+fn config_check_accepts_risky_settings_with_warning() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let path = cluster.config_path("eu-1");
     let warnings = ["nothing is detected", "ends after 720", "partitions is not given"];
@@ -113,7 +113,7 @@ fn risky_settings_are_accepted_with_warning() {
 }
 
 #[test]
-fn invalid_rule_reports_file_line_and_reason() {
+fn rule_error_includes_file_line_and_reason() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let rules = cluster.path("rules");
     std::fs::create_dir(&rules).unwrap();
@@ -130,7 +130,7 @@ fn invalid_rule_reports_file_line_and_reason() {
 }
 
 #[test]
-fn rules_test_and_explain_report_failures() {
+fn rule_test_and_explain_commands_describe_failures() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let rules = cluster.path("rules");
     std::fs::create_dir_all(Path::new(&rules).join("tests")).unwrap();
@@ -171,7 +171,7 @@ fn rules_test_and_explain_report_failures() {
 }
 
 #[test]
-fn start_rejects_empty_disk_and_init_used_folder() {
+fn start_rejects_empty_disk_and_init_rejects_nonempty_folder() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let started = holdfast(&["start", "--config", &cluster.config_path("eu-1")]);
     assert!(!started.status.success());
@@ -182,7 +182,7 @@ fn start_rejects_empty_disk_and_init_used_folder() {
 }
 
 #[test]
-fn secret_files_are_owner_only() {
+fn init_makes_secret_files_readable_only_by_owner() {
     use std::os::unix::fs::PermissionsExt as _;
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     for file in ["ca.key", "bootstrap.toml", "nodes/eu-1/node.key", "nodes/eu-1/api.key", "nodes/eu-1/audit.key"] {

@@ -17,7 +17,7 @@ async fn served_openapi_matches_committed_file() {
 }
 
 #[tokio::test]
-async fn promtool_accepts_metrics() {
+async fn promtool_accepts_output_of_metrics_endpoint() {
     let cluster = TestCluster::start("eu,us", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let tenant = TestTenant::create(&admin, "acme").await;
@@ -42,7 +42,7 @@ async fn promtool_accepts_metrics() {
 }
 
 #[tokio::test]
-async fn health_and_readiness_need_no_session() {
+async fn health_and_readiness_endpoints_need_no_login() {
     let mut cluster = TestCluster::start("eu", "3").await;
     let client = cluster.client("eu-1");
     for path in ["/healthz", "/readyz"] {

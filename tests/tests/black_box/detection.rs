@@ -63,7 +63,7 @@ async fn failed_logins_open_incident_that_analyst_closes() {
 }
 
 #[tokio::test]
-async fn cross_tenant_probe_raises_alert() {
+async fn repeated_reads_of_another_tenant_raise_alert() {
     let cluster = TestCluster::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rule_pack_path()]).await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     TestTenant::create(&admin, "acme").await;
@@ -132,7 +132,7 @@ async fn every_node_reports_detection_status_and_rules() {
 }
 
 #[tokio::test]
-async fn promoted_rule_raises_alerts_immediately() {
+async fn promoted_detection_rule_raises_alerts_immediately() {
     let lab = SocLab::start("1").await;
     let rule = "title: The vault burns\nid: 5b0c8a4e-0d0b-4a86-9b38-0f6c1d1f2a01\nname: burns\nlevel: high\n\
                 logsource: {product: laboratory}\ndetection: {selection: {kind: burns}, condition: selection}\n";

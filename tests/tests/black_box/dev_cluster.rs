@@ -43,7 +43,7 @@ fn sample_record_path(info: &Value) -> String {
 }
 
 #[tokio::test]
-async fn dev_cluster_has_samples_and_cleans_up() {
+async fn dev_cluster_has_sample_data_and_deletes_folder_on_exit() {
     let (child, info) = start_dev(&["--samples"]);
     let client = dev_client(&info);
     assert_eq!(client.get(&sample_record_path(&info)).await.assert_status(200).json()["fields"]["name"], "Grace");
@@ -110,7 +110,7 @@ async fn dev_cluster_has_samples_and_cleans_up() {
 }
 
 #[tokio::test]
-async fn kept_dev_cluster_resumes() {
+async fn dev_cluster_resumes_from_existing_data() {
     let folder = tempfile::tempdir().unwrap();
     let keep = folder.path().join("kept");
     let arguments = ["--keep", keep.to_str().unwrap()];
@@ -140,7 +140,7 @@ async fn kept_dev_cluster_resumes() {
 }
 
 #[tokio::test]
-async fn kept_dev_cluster_replaces_expired_passwords() {
+async fn resumed_dev_cluster_replaces_expired_passwords() {
     let folder = tempfile::tempdir().unwrap();
     let keep = folder.path().join("kept");
     let arguments = ["--keep", keep.to_str().unwrap()];

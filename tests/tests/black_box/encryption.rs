@@ -107,7 +107,7 @@ async fn encrypted_disk_contains_no_plaintext() {
 }
 
 #[tokio::test]
-async fn missing_root_key_leaves_plaintext_and_warns() {
+async fn node_without_root_key_stores_plaintext_and_warns() {
     let mut cluster = start_with_marked_data(false).await;
     assert!(cluster.http_get("eu-1", "/metrics").await.unwrap().1.contains("holdfast_data_encrypted 0"));
     assert!(std::fs::read_to_string(cluster.log_path("eu-1")).unwrap().contains("the data is not encrypted"));
@@ -133,7 +133,7 @@ pub fn write_key(path: &str, letter: char) {
 
 // Invariant (encryption): Wrong and lost keys destroy nothing.
 #[tokio::test]
-async fn wrong_or_lost_key_fails_without_data_loss() {
+async fn wrong_or_lost_key_prevents_start_without_data_loss() {
     let mut cluster = TestCluster::start("eu", "1").await;
     assert!(cluster.stop("eu-1").await.success());
     let root_key = cluster.path("nodes/eu-1/root.key");
@@ -179,7 +179,7 @@ async fn wrong_or_lost_key_fails_without_data_loss() {
 }
 
 #[tokio::test]
-async fn root_key_rotates_while_node_runs() {
+async fn root_key_can_be_rotated_while_node_runs() {
     let mut cluster = TestCluster::start("eu", "1").await;
     let root_key = cluster.path("nodes/eu-1/root.key");
     let old = std::fs::read(&root_key).unwrap();

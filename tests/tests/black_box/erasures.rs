@@ -25,7 +25,7 @@ async fn wait_for_erasure(admin: &Client, id: u64) -> Value {
 
 // Invariant (erasure): Persons and tenants are erased in every region, and the audit log still verifies.
 #[tokio::test]
-async fn erasure_reaches_all_regions_and_audit_log_verifies() {
+async fn erasure_reaches_all_regions_and_keeps_audit_log_valid() {
     let cluster = TestCluster::start("eu,us", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let TestTenant { admin: tenant_admin, agent } = TestTenant::create(&admin, "acme").await;
@@ -133,7 +133,7 @@ async fn erasure_stays_unverified_while_node_is_down() {
 }
 
 #[tokio::test]
-async fn resumed_erasure_waits_for_tenants_new_region() {
+async fn resumed_erasure_waits_for_region_that_tenant_moved_to() {
     let mut fixture = Fixture::new(TestCluster::start("eu,us", "3").await, &["eu"]).await;
     fixture.admin.patch("/v1/retention", json!({"logs": {"changes": 1}})).await.assert_status(200);
     let custodian =

@@ -191,7 +191,7 @@ async fn escalation_survives_node_failure_without_duplicate_pages() {
 }
 
 #[tokio::test]
-async fn muted_entity_pages_only_after_unmute() {
+async fn incident_of_muted_entity_is_escalated_only_after_unmuting() {
     let webhook = WebhookReceiver::start().await;
     let lab = SocLab::start_configured("1", |cluster| webhook.configure(cluster)).await;
     lab.soc.put("/v1/escalation/policy", json!({"text": POLICY})).await.assert_status(200);
@@ -211,7 +211,7 @@ async fn muted_entity_pages_only_after_unmute() {
 }
 
 #[tokio::test]
-async fn deadline_pages_and_vital_asset_raises_risk() {
+async fn incident_deadline_triggers_reminder_and_vital_asset_raises_risk() {
     let webhook = WebhookReceiver::start().await;
     let lab = SocLab::start_configured("1", |cluster| webhook.configure(cluster)).await;
     lab.send_event("forced", "ann").await;
@@ -232,7 +232,7 @@ async fn deadline_pages_and_vital_asset_raises_risk() {
 }
 
 #[tokio::test]
-async fn ticket_revision_is_sent_once() {
+async fn each_ticket_revision_reaches_webhook_once() {
     let webhook = WebhookReceiver::start().await;
     let lab = SocLab::start_configured("1", |cluster| webhook.configure(cluster)).await;
     lab.send_event("forced", "ann").await;

@@ -104,7 +104,7 @@ async fn event_search_is_isolated_by_tenant() {
 }
 
 #[tokio::test]
-async fn any_node_serves_job_only_to_owner() {
+async fn search_job_is_visible_only_to_owner_on_every_node() {
     let mut cluster = TestCluster::start("eu", "3").await;
     let platform_admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let mut analysts = Vec::new();
@@ -124,7 +124,7 @@ async fn any_node_serves_job_only_to_owner() {
 }
 
 #[tokio::test]
-async fn hunt_reproduces_alerts_and_archive_survives_crash() {
+async fn threat_hunt_reproduces_alerts_and_archive_survives_crash() {
     let mut cluster = TestCluster::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rule_pack_path()]).await;
     let anonymous = cluster.client("eu-1");
     let platform_admin = people::login_first_admin(&cluster, &anonymous).await;

@@ -64,7 +64,7 @@ async fn killed_import_resumes_and_reports_bad_rows_once() {
 }
 
 #[tokio::test]
-async fn table_round_trips_through_every_format() {
+async fn table_export_and_import_preserve_values_in_every_format() {
     let cluster = TestCluster::start("eu", "1").await;
     let TestTenant { admin, agent } =
         TestTenant::create(&people::login_first_admin(&cluster, &cluster.client("eu-1")).await, "acme").await;
@@ -100,7 +100,7 @@ async fn table_round_trips_through_every_format() {
 }
 
 #[tokio::test]
-async fn key_only_import_keeps_existing_fields() {
+async fn import_of_keys_alone_keeps_existing_fields() {
     let cluster = TestCluster::start("eu", "1").await;
     let agent =
         TestTenant::create(&people::login_first_admin(&cluster, &cluster.client("eu-1")).await, "acme").await.agent;
@@ -121,7 +121,7 @@ async fn key_only_import_keeps_existing_fields() {
 }
 
 #[tokio::test]
-async fn merge_keeps_fields_and_replace_reports_removals() {
+async fn merging_import_keeps_fields_and_replacing_import_reports_removals() {
     let cluster = TestCluster::start("eu", "1").await;
     let TestTenant { admin, agent } =
         TestTenant::create(&people::login_first_admin(&cluster, &cluster.client("eu-1")).await, "acme").await;
@@ -176,7 +176,7 @@ async fn import_reports_row_violating_unique_index() {
 }
 
 #[tokio::test]
-async fn large_self_referencing_rows_import_after_dry_run() {
+async fn import_and_dry_run_accept_large_self_referencing_rows() {
     let cluster = TestCluster::start("eu", "1").await;
     let TestTenant { admin, agent } =
         TestTenant::create(&people::login_first_admin(&cluster, &cluster.client("eu-1")).await, "acme").await;

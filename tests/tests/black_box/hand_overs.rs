@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::JoinSet;
 
 #[tokio::test]
-async fn restores_time_between_partition_moves() {
+async fn point_in_time_restore_works_between_partition_moves() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "before").await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -36,7 +36,7 @@ async fn restores_time_between_partition_moves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn uploads_succeed_during_partition_move() {
+async fn recording_uploads_succeed_during_partition_move() {
     let fixture = Fixture::new(TestCluster::start("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "first").await;
     expect_success(&fixture.run("cluster add-groups --total 4 --yes"));
@@ -79,7 +79,7 @@ fn latest_restorable_change(backups: &str, timestamp: &str) -> String {
 }
 
 #[tokio::test]
-async fn restore_during_move_keeps_staying_regions_writes() {
+async fn restore_during_tenant_move_keeps_writes_of_remaining_region() {
     const NODES: [&str; 3] = ["eu-1", "us-1", "ap-1"];
     let mut fixture = Fixture::new(start_with_backups("eu,us,ap", "1").await, &["eu", "us"]).await;
     fixture.write_sample("eu-1", "old").await;
@@ -134,7 +134,7 @@ async fn write_until_handed_over(fixture: &Fixture) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn new_region_never_redirects_after_barrier() {
+async fn target_region_of_tenant_move_never_redirects_after_barrier() {
     let fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "old").await;
     let started = fixture.run("tenants move acme --regions us --yes --no-wait --json");
@@ -158,7 +158,7 @@ async fn new_region_never_redirects_after_barrier() {
 }
 
 #[tokio::test]
-async fn restores_times_before_and_after_hand_over() {
+async fn point_in_time_restore_works_around_tenant_handover() {
     let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "old").await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -182,7 +182,7 @@ async fn restores_times_before_and_after_hand_over() {
 }
 
 #[tokio::test]
-async fn hand_over_backup_survives_backup_node_crash() {
+async fn tenant_handover_is_backed_up_despite_backup_node_crash() {
     let mut fixture = Fixture::new(start_with_backups("eu,us", "3").await, &["eu"]).await;
     fixture.write_sample("eu-1", "old").await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -216,7 +216,7 @@ async fn hand_over_backup_survives_backup_node_crash() {
 }
 
 #[tokio::test]
-async fn tenant_survives_losing_new_region_after_move() {
+async fn moved_tenant_is_restorable_after_loss_of_new_region() {
     let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "old").await;
     back_up(&fixture.cluster, &fixture.admin);

@@ -115,7 +115,7 @@ async fn malformed_requests_never_cause_server_errors() {
 }
 
 #[tokio::test]
-async fn node_survives_garbage_on_every_port() {
+async fn node_keeps_serving_after_random_bytes_on_every_port() {
     let cluster = TestCluster::start("eu", "1").await;
     let (_, node) = cluster.description.node_by_name("eu-1").unwrap();
     let noise: Vec<u8> = (0..4096_u32).map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect();

@@ -157,7 +157,7 @@ async fn incident_merge_and_split_can_be_undone() {
 }
 
 #[tokio::test]
-async fn muted_incident_still_gains_risk() {
+async fn risk_score_of_muted_incident_still_increases() {
     let lab = SocLab::start("1").await;
     let until_ms = now_ms() + 3_600_000;
     let soc = &lab.soc;
@@ -189,7 +189,7 @@ async fn muted_incident_still_gains_risk() {
 }
 
 #[tokio::test]
-async fn close_rejects_running_deadline_and_stale_etag() {
+async fn closing_incident_fails_with_running_deadline_or_stale_etag() {
     let lab = SocLab::start("1").await;
     lab.send_event("forced", "ann").await;
     let id = json_id(&lab.wait_for_incident("ann", 1).await);
@@ -222,7 +222,7 @@ async fn close_rejects_running_deadline_and_stale_etag() {
 }
 
 #[tokio::test]
-async fn cli_works_incident_from_ack_to_close() {
+async fn cli_handles_incident_from_acknowledgement_to_closure() {
     let lab = SocLab::start("1").await;
     lab.send_event("forced", "ann").await;
     lab.send_event("wiped", "bob").await;
@@ -312,7 +312,7 @@ async fn cli_closes_only_incidents_it_has_shown() {
 }
 
 #[tokio::test]
-async fn incident_events_omit_observations_matching_user_name() {
+async fn incident_events_exclude_observations_that_merely_contain_user_name() {
     let lab = SocLab::start("1").await;
     let (succeeded, text) = lab.run(&["controls", "setup"]);
     assert!(succeeded, "{text}");
@@ -328,7 +328,7 @@ async fn incident_events_omit_observations_matching_user_name() {
 }
 
 #[tokio::test]
-async fn incident_events_include_concurrent_host_processes() {
+async fn incident_events_include_processes_started_meanwhile_on_same_host() {
     let lab = SocLab::start("1").await;
     let time_ms = now_ms();
     let process = |time, name| json!({"type": "EXECVE", "time": time, "device": {"hostname": "web"}, "message": name});
@@ -342,7 +342,7 @@ async fn incident_events_include_concurrent_host_processes() {
 }
 
 #[tokio::test]
-async fn address_search_ignores_longer_addresses() {
+async fn search_for_ip_address_does_not_match_longer_addresses() {
     let lab = SocLab::start("1").await;
     for name in ["10.0.0.7:22", "for%2010.0.0.7", "10.0.0.70", "110.0.0.7"] {
         lab.send_event("seen", name).await;

@@ -79,7 +79,7 @@ async fn try_all_operations(client: &Client, tenant: &str, consistency_token: &s
 
 // Invariant (tenants): Every route returns the same 404 for names of other tenants as for missing ones.
 #[tokio::test]
-async fn other_tenants_names_look_nonexistent() {
+async fn api_treats_other_tenants_resources_as_nonexistent() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let acme = TestTenant::create(&admin, "acme").await;
@@ -171,7 +171,7 @@ async fn page_tokens_and_idempotency_keys_are_tenant_scoped() {
 }
 
 #[tokio::test]
-async fn other_tenants_accounts_and_grants_look_nonexistent() {
+async fn api_treats_other_tenants_accounts_and_grants_as_nonexistent() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let acme = TestTenant::create(&admin, "acme").await;

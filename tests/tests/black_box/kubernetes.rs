@@ -9,11 +9,11 @@ fn run_documented_steps(ip_version: &str) {
 }
 
 #[test]
-fn ipv6_pods_are_added_removed_replaced_and_repaired() {
+fn kubernetes_guide_adds_removes_and_repairs_ipv6_pods() {
     run_documented_steps("6");
 }
 
 #[test]
-fn ipv4_pods_form_cluster() {
+fn kubernetes_guide_creates_cluster_of_ipv4_pods() {
     run_documented_steps("4");
 }

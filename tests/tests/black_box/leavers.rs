@@ -14,7 +14,7 @@ const REQUEST: &str = "access request support --purpose support --why joining";
 
 // Invariant (sessions): A leaver is out in every region, and the login is never reused.
 #[tokio::test]
-async fn leaver_loses_access_everywhere_with_audit_trail() {
+async fn departed_user_loses_access_in_all_regions_with_audit_trail() {
     let cluster = TestCluster::start("eu,us", "1").await;
     let anonymous = cluster.client("eu-1");
     let admin = people::login_first_admin(&cluster, &anonymous).await;
@@ -94,7 +94,7 @@ async fn leaver_loses_access_everywhere_with_audit_trail() {
 
 // Invariant (sessions): No password is sent without TLS.
 #[test]
-fn login_refuses_plain_http() {
+fn cli_login_refuses_unencrypted_http() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();

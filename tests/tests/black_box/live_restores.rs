@@ -22,7 +22,7 @@ pub fn run_live_restore(fixture: &Fixture, line: &str) -> Output {
 }
 
 #[tokio::test]
-async fn recordings_are_restored_from_former_regions_backup() {
+async fn recordings_are_restored_from_backup_of_tenants_previous_region() {
     let fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     for name in ["deleted", "erased", "overwritten", "lost", "damaged", "intact"] {
         fixture.write_sample("eu-1", name).await;
@@ -73,7 +73,7 @@ async fn recordings_are_restored_from_former_regions_backup() {
 }
 
 #[tokio::test]
-async fn tenant_restore_keeps_references_and_dropped_tables() {
+async fn tenant_restore_preserves_references_and_recovers_dropped_tables() {
     let fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     let owner = &fixture.owner;
     let tables = format!("{TENANT}/tables");
@@ -202,7 +202,7 @@ async fn region_restore_keeps_later_locks_and_revocations() {
 }
 
 #[tokio::test]
-async fn restored_region_copies_tenant_missing_from_its_backup() {
+async fn restored_region_fetches_tenant_that_its_backup_lacks() {
     let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "call").await;
     expect_success(&fixture.run("cluster compare"));
@@ -229,7 +229,7 @@ async fn restored_region_copies_tenant_missing_from_its_backup() {
 }
 
 #[tokio::test]
-async fn restore_never_revives_erased_subject() {
+async fn restore_never_brings_back_erased_data_subject() {
     const PHONE: &str = "+41445550102";
     let mut fixture = Fixture::new(start_with_backups("eu,us,ap", "1").await, &["eu", "us"]).await;
     let subjects = |fixture: &Fixture, line: &str| {
@@ -304,7 +304,7 @@ async fn restore_never_revives_erased_subject() {
 }
 
 #[tokio::test]
-async fn restore_explains_each_required_approval() {
+async fn table_restore_explains_each_required_approval() {
     let fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     let bob = create_user(&fixture.owner, "bob", "acme", json!([{"role": "tenant-admin"}])).await;
     fixture.owner.patch("/v1/tenants/acme/tables/contacts", json!({"history_days": 9})).await.assert_status(200);

@@ -46,7 +46,7 @@ mod slow {
 
     #[tokio::test]
     #[ignore = "slow"]
-    async fn minio_restore_sees_backups_behind_delete_markers() {
+    async fn minio_restore_finds_backups_hidden_by_delete_markers() {
         let server = MinioServer::start(MANUAL_SECTION).await;
         let mut fixture = server.start_site().await;
         fixture.write_sample("eu-1", "first").await;
@@ -75,7 +75,7 @@ mod slow {
 
     #[tokio::test]
     #[ignore = "slow"]
-    async fn minio_full_backup_extends_locks_or_reports_failure() {
+    async fn minio_full_backup_extends_object_locks_or_reports_failure() {
         let server = MinioServer::start(MANUAL_SECTION).await;
         // Files that were uploaded without a lock stand for those whose lock has ended.
         expect_success(&server.sh("mc retention clear --default vault/backups"));

@@ -23,7 +23,7 @@ async fn sign_review(auditor: &Client, after_ms: u64) -> (u64, u64) {
 }
 
 #[tokio::test]
-async fn late_audit_entries_appear_in_next_review() {
+async fn late_audit_entries_appear_in_next_log_review() {
     const READS: u64 = 20;
     let mut cluster = TestCluster::start("eu", "3").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;

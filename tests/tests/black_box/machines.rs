@@ -110,7 +110,7 @@ impl Drop for NodeProcesses {
 }
 
 #[tokio::test]
-async fn copied_node_folders_form_cluster_across_machines() {
+async fn cluster_starts_from_node_folders_copied_to_separate_machines() {
     let binary = binary_path();
     let network = Network::new();
     let folder = TempDir::new().unwrap();

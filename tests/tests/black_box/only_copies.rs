@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 
 #[tokio::test]
-async fn move_keeps_uncopyable_files_until_loss_is_accepted() {
+async fn tenant_move_keeps_uncopyable_files_until_loss_is_accepted() {
     let mut fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "damaged").await;
     let file = fixture.recording_files("eu-1").remove(0);
@@ -53,7 +53,7 @@ async fn move_keeps_uncopyable_files_until_loss_is_accepted() {
 }
 
 #[tokio::test]
-async fn move_repairs_damaged_file_before_erasing_good_copy() {
+async fn tenant_move_repairs_damaged_file_before_erasing_good_copy() {
     let fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu", "us"]).await;
     fixture.write_sample("eu-1", "call").await;
     let file = wait_until("us has the file", async || fixture.recording_files("us-1").pop()).await;
@@ -65,7 +65,7 @@ async fn move_repairs_damaged_file_before_erasing_good_copy() {
 }
 
 #[tokio::test]
-async fn unreachable_region_counts_as_unchecked() {
+async fn missing_data_report_lists_unreachable_region_as_unchecked() {
     let mut fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu", "us"]).await;
     fixture.write_sample("eu-1", "call").await;
     let unchecked = async |fixture: &Fixture| {
@@ -78,7 +78,7 @@ async fn unreachable_region_counts_as_unchecked() {
 }
 
 #[tokio::test]
-async fn losing_backups_or_exports_needs_accept_loss() {
+async fn topology_change_losing_backups_or_exports_requires_confirmation_flag() {
     let mut cluster = start_with_backups("eu,us", "1").await;
     cluster.kill("us-1");
     let config = fs::read_to_string(cluster.config_path("us-1")).unwrap();
@@ -95,7 +95,7 @@ async fn losing_backups_or_exports_needs_accept_loss() {
 }
 
 #[tokio::test]
-async fn dead_node_with_last_copies_is_not_removed() {
+async fn dead_node_holding_last_recording_copy_is_not_removed() {
     let mut fixture = Fixture::new(TestCluster::start("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "call").await;
     for name in ["eu-2", "eu-3"] {
@@ -115,7 +115,7 @@ async fn dead_node_with_last_copies_is_not_removed() {
 }
 
 #[tokio::test]
-async fn node_removal_repairs_remaining_archive_first() {
+async fn node_removal_first_repairs_archive_files_on_remaining_node() {
     /// An archive writes files at once when it has this many events.
     const EVENTS: u64 = 50_000;
     let mut fixture = Fixture::new(TestCluster::start("eu", "1").await, &["eu"]).await;
@@ -148,7 +148,7 @@ async fn node_removal_repairs_remaining_archive_first() {
 }
 
 #[tokio::test]
-async fn forgetting_region_with_only_copies_needs_accept_loss() {
+async fn forgetting_region_that_holds_sole_copies_requires_confirmation_flag() {
     let fill_disk = |cluster: &TestCluster| {
         replace_in_file(&cluster.config_path("eu-1"), RESERVE_SETTING, "reserve_mib = 4000000000")
     };
@@ -170,7 +170,7 @@ async fn forgetting_region_with_only_copies_needs_accept_loss() {
 }
 
 #[tokio::test]
-async fn erasure_covers_writes_of_forgotten_region() {
+async fn erasure_removes_records_written_by_permanently_lost_region() {
     let mut fixture = Fixture::new(TestCluster::start("eu,us,ap", "1").await, &["eu", "us"]).await;
     expect_success(&fixture.run("cluster adopt --yes"));
     for name in ["ann", "bob"] {
@@ -251,7 +251,7 @@ async fn start_with_buffered_events(nodes: &str) -> (Fixture, String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replaced_node_delivers_buffered_events_first() {
+async fn replaced_node_delivers_buffered_events_before_removal() {
     let (mut fixture, source, collector) = start_with_buffered_events("1").await;
     fixture.join_node("eu-2", " --replaces eu-1");
     replace_in_file(&fixture.cluster.path("nodes/eu-2/pipeline.toml"), &source, &free_addresses().api.to_string());
@@ -269,7 +269,7 @@ async fn replaced_node_delivers_buffered_events_first() {
 }
 
 #[tokio::test]
-async fn removal_waits_for_buffers_until_node_is_dead() {
+async fn node_removal_waits_for_buffered_events_unless_declared_dead() {
     let (mut fixture, ..) = start_with_buffered_events("3").await;
     fixture.cluster.stop("eu-1").await;
     replace_in_file(&fixture.cluster.path("nodes/eu-1/pipeline.toml"), "buffer =", "# buffer =");

@@ -108,7 +108,7 @@ async fn immutable_setting_change_is_rejected_with_old_value() {
 }
 
 #[test]
-fn check_config_and_start_reject_same_errors() {
+fn config_check_and_node_start_reject_same_errors() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let node = cluster.path("nodes/eu-1/node.toml");
     let before = std::fs::read_to_string(&node).unwrap();
@@ -166,7 +166,7 @@ fn check_config_and_start_reject_same_errors() {
 }
 
 #[tokio::test]
-async fn node_reloads_certificate_and_announces_stop() {
+async fn node_reloads_renewed_certificate_and_reports_unready_while_stopping() {
     let other = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let set_stop_notice = |cluster: &TestCluster| {
         let node = std::fs::read_to_string(cluster.config_path("eu-1")).unwrap();

@@ -9,7 +9,7 @@ fn example_path(name: &str) -> String {
 }
 
 #[test]
-fn cli_checks_graphs_and_tests_topologies() {
+fn pipeline_commands_validate_draw_and_test_topology_files() {
     for name in ["syslog.toml", "application.toml", "outbound.toml"] {
         for subcommand in ["check", "graph", "test"] {
             let output = holdfast(&["pipeline", subcommand, &example_path(name)]);
@@ -77,7 +77,7 @@ fn sent_event_keys(cluster: &TestCluster, node: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn audit_stream_resumes_on_another_node() {
+async fn audit_export_to_sink_resumes_on_another_node_after_crash() {
     let cluster = TestCluster::start_configured(&["--regions", "eu", "--nodes", "3"], |cluster| {
         for (_, node) in cluster.description.nodes() {
             let path = cluster.path(&format!("{}.toml", node.name));
@@ -121,7 +121,7 @@ fn read_all_files(folder: &str) -> String {
 }
 
 #[tokio::test]
-async fn file_lines_become_alerts_or_dead_letters() {
+async fn pipeline_turns_log_lines_into_alerts_or_dead_letters() {
     let rules = rule_pack_path();
     let arguments = ["--regions", "eu", "--nodes", "1", "--rules", &rules];
     let attack: String = (0..20)

@@ -112,7 +112,7 @@ fn success_stdout(output: &Output) -> String {
 }
 
 #[test]
-fn each_key_id_gives_distinct_root_key() {
+fn each_hsm_key_id_derives_distinct_root_key() {
     // The order in which a token lists its keys is random, so one token could pass by chance.
     for _ in 0..6 {
         let token = HsmToken::create();
@@ -136,7 +136,7 @@ fn each_key_id_gives_distinct_root_key() {
 }
 
 #[test]
-fn documented_key_needs_pin() {
+fn hsm_key_created_per_manual_requires_pin() {
     let token = HsmToken::create();
     token.run_documented("holdfast-01 --id 01");
     assert!(token.pkcs11_tool("--login --list-objects").contains("always sensitive"));
@@ -148,7 +148,7 @@ fn documented_key_needs_pin() {
 }
 
 #[tokio::test]
-async fn legacy_key_opens_node_and_rotates_as_documented() {
+async fn legacy_hsm_key_starts_node_and_can_be_rotated() {
     let token = HsmToken::create();
     token.pkcs11_tool(RELEASED_KEY);
     let old = token.run_ok(&["sh", "-c", RELEASED_SCRIPT, MODULE, PIN]);

@@ -59,7 +59,7 @@ async fn acknowledged_writes_survive_kill_and_restart() {
 }
 
 #[tokio::test]
-async fn region_survives_node_loss_and_readmits_it() {
+async fn region_survives_node_loss_and_lets_node_rejoin() {
     let mut cluster = TestCluster::start("eu", "3").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let agent = TestTenant::create(&admin, "acme").await.agent;
@@ -137,7 +137,7 @@ async fn sigterm_stops_node_cleanly() {
 }
 
 #[tokio::test]
-async fn certificate_of_other_cluster_is_refused() {
+async fn node_with_certificate_of_other_cluster_is_refused() {
     let other = TestCluster::init(&["--regions", "eu", "--nodes", "3"]);
     let mut cluster = TestCluster::start("eu", "3").await;
     cluster.kill("eu-3");

@@ -55,7 +55,7 @@ fn typescript_client_unit_tests_pass() {
 }
 
 #[tokio::test]
-async fn installed_packages_pass_application_tests() {
+async fn installed_python_and_typescript_clients_pass_application_tests() {
     let cluster = TestCluster::start("eu", "1").await;
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let installed = Command::new("tests/black_box/failover/install").arg("../crates/api").arg(folder.path()).output();
@@ -78,7 +78,7 @@ async fn installed_packages_pass_application_tests() {
 }
 
 #[tokio::test]
-async fn address_book_example_survives_added_field() {
+async fn python_address_book_example_keeps_running_after_field_is_added() {
     let cluster = TestCluster::start("eu", "1").await;
     let acme = TestTenant::create(&people::login_first_admin(&cluster, &cluster.client("eu-1")).await, "acme").await;
     let index = json!({"add_indexes": [["city", "name"]]});
@@ -110,7 +110,7 @@ async fn address_book_example_survives_added_field() {
 }
 
 #[tokio::test]
-async fn wallboard_example_survives_region_loss() {
+async fn python_wallboard_example_survives_region_loss() {
     let mut cluster = TestCluster::start("eu,us", "1").await;
     let token = create_call_log(&cluster).await;
     let eu = cluster.client("eu-1").with_token(&token);

@@ -8,7 +8,7 @@ use tokio::process::Command;
 const TABLES: &str = "/v1/tenants/acme/tables";
 
 #[tokio::test]
-async fn random_queries_match_sqlite() {
+async fn random_record_queries_return_same_results_as_sqlite() {
     let cluster = TestCluster::start("eu", "1").await;
     let TestTenant { admin, agent } =
         TestTenant::create(&people::login_first_admin(&cluster, &cluster.client("eu-1")).await, "acme").await;

@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde_json::json;
 
 #[tokio::test]
-async fn requests_over_quota_get_429_until_raised() {
+async fn requests_over_tenant_quota_get_429_until_quota_is_raised() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let busy = TestTenant::create(&admin, "acme").await;

@@ -81,7 +81,7 @@ fn assert_no_plaintext(mut cluster: TestCluster, nodes: &[&str]) {
 }
 
 #[tokio::test]
-async fn recordings_stay_intact_private_and_audited() {
+async fn s3_recordings_survive_faults_and_are_encrypted_and_audited() {
     let short_stall_timeout = |cluster: &TestCluster| {
         edit_config(cluster, "eu-1", |text| text.replace("[s3]\n", "[s3]\nstall_seconds = 3\n"));
     };

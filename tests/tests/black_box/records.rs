@@ -59,7 +59,7 @@ async fn record_changes_require_matching_precondition() {
 }
 
 #[tokio::test]
-async fn invalid_record_reports_every_violation() {
+async fn rejection_of_invalid_record_lists_every_violation() {
     let cluster = TestCluster::start("eu", "1").await;
     let agent = create_acme(&cluster).await.agent;
     let invalid = json!({"fields": {"name": 5, "visits": "many", "nothing": true}});
@@ -97,7 +97,7 @@ async fn counter_overflow_is_rejected() {
 }
 
 #[tokio::test]
-async fn fields_round_trip_as_numbers_or_text() {
+async fn record_values_can_be_written_and_read_as_numbers_or_text() {
     let cluster = TestCluster::start("eu", "1").await;
     let tenant = create_acme(&cluster).await;
     let fields = json!([
@@ -137,7 +137,7 @@ async fn fields_round_trip_as_numbers_or_text() {
 }
 
 #[tokio::test]
-async fn idempotency_key_applies_request_once() {
+async fn request_with_idempotency_key_is_applied_once() {
     let cluster = TestCluster::start("eu", "1").await;
     let agent = create_acme(&cluster).await.agent;
     let path = record_path("acme", "counted");
@@ -190,7 +190,7 @@ async fn pagination_returns_all_records_in_order() {
 }
 
 #[tokio::test]
-async fn transaction_is_atomic() {
+async fn transaction_applies_all_operations_or_none() {
     let cluster = TestCluster::start("eu", "1").await;
     let agent = create_acme(&cluster).await.agent;
     let put =
@@ -218,7 +218,7 @@ async fn transaction_is_atomic() {
 }
 
 #[tokio::test]
-async fn ungranted_field_is_invisible() {
+async fn field_outside_users_grant_is_hidden_and_unwritable() {
     let cluster = TestCluster::start("eu", "1").await;
     let acme = create_acme(&cluster).await;
     let grants = json!([{"role": "agent", "tables": {"contacts": ["name"]}}]);

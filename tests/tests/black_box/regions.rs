@@ -97,7 +97,7 @@ async fn concurrent_writes_in_two_regions_converge() {
 }
 
 #[tokio::test]
-async fn remote_durability_is_awaited_and_reported() {
+async fn write_waits_for_requested_remote_durability_and_reports_it() {
     let mut cluster = TestCluster::start("eu,us", "1").await;
     let clients = create_clients(&cluster).await;
     let put = async |key: &str| {

@@ -39,7 +39,7 @@ async fn wait_for_reconciliation(admin: &Client, path: &str, pointer: &str, valu
 }
 
 #[tokio::test]
-async fn closed_entries_make_room_in_full_registers() {
+async fn full_register_purges_closed_entries_to_make_room() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     for batch in 0..25 {
@@ -56,7 +56,7 @@ async fn closed_entries_make_room_in_full_registers() {
 }
 
 #[tokio::test]
-async fn late_visit_is_judged_by_historical_state() {
+async fn delayed_badge_event_is_checked_against_rights_at_its_time() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let ann = people::create_user(&admin, "ann", "platform", json!([{"role": "auditor"}])).await;
@@ -94,7 +94,7 @@ async fn late_visit_is_judged_by_historical_state() {
 }
 
 #[tokio::test]
-async fn only_receiving_region_reports_silent_sensor() {
+async fn only_region_receiving_sensors_readings_reports_it_silent() {
     let mut cluster = TestCluster::start("eu,us", "1").await;
     let us = people::login_first_admin(&cluster, &cluster.client("us-1")).await;
     let eu = cluster.client("eu-1").with_token(us.token.as_deref().unwrap());

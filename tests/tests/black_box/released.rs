@@ -44,53 +44,53 @@ enum ClusterAge {
 
 // Invariant (upgrades): A cluster that the first release stored opens with all its data.
 #[tokio::test]
-async fn first_release_cluster_opens_intact() {
+async fn cluster_stored_by_first_release_opens_with_all_data() {
     run_at_time(first::FRESH_TIME, first::check_upgrade(ClusterAge::Fresh)).await;
 }
 
 #[tokio::test]
-async fn first_release_cluster_opens_years_later() {
+async fn cluster_stored_by_first_release_opens_after_credentials_expire() {
     run_at_time(EXPIRED_TIME, first::check_upgrade(ClusterAge::Expired)).await;
 }
 
 #[tokio::test]
-async fn second_release_cluster_opens_intact() {
+async fn cluster_stored_by_second_release_opens_with_all_data() {
     run_at_time(second::FRESH_TIME, second::check_upgrade(ClusterAge::Fresh)).await;
 }
 
 // Invariant (upgrades): A cluster that the second release stored opens with all its data, also years later.
 #[tokio::test]
-async fn second_release_cluster_opens_years_later() {
+async fn cluster_stored_by_second_release_opens_after_credentials_expire() {
     run_at_time(EXPIRED_TIME, second::check_upgrade(ClusterAge::Expired)).await;
 }
 
 #[tokio::test]
-async fn second_release_backups_restore() {
+async fn backups_of_second_release_can_be_restored() {
     run_at_time(second::FRESH_TIME, second::check_released_backups()).await;
 }
 
 #[tokio::test]
-async fn rule_changes_by_upgrade_are_audited() {
+async fn detection_rule_changes_caused_by_upgrade_are_audited() {
     run_at_time(third::FRESH_TIME, third::check_rule_changes_audited()).await;
 }
 
 #[tokio::test]
-async fn third_release_cluster_opens_and_restores() {
+async fn third_release_cluster_can_be_upgraded_backed_up_and_restored() {
     run_at_time(third::FRESH_TIME, third::check_upgrade_and_restore()).await;
 }
 
 #[tokio::test]
-async fn third_release_backups_restore() {
+async fn backups_of_third_release_can_be_restored() {
     run_at_time(third::FRESH_TIME, third::check_released_backups()).await;
 }
 
 #[tokio::test]
-async fn fourth_release_cluster_opens_and_restores() {
+async fn fourth_release_cluster_can_be_upgraded_backed_up_and_restored() {
     run_at_time(fourth::FRESH_TIME, fourth::check_upgrade_and_restore()).await;
 }
 
 #[tokio::test]
-async fn fourth_release_backups_restore() {
+async fn backups_of_fourth_release_can_be_restored() {
     run_at_time(fourth::FRESH_TIME, fourth::check_released_backups()).await;
 }
 

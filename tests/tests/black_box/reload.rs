@@ -31,7 +31,7 @@ fn folder_contains(cluster: &TestCluster, folder: &str, text: &str) -> Option<()
 }
 
 #[tokio::test]
-async fn bad_pipeline_files_alert_and_last_good_stay() {
+async fn invalid_pipeline_file_raises_alert_and_last_valid_one_stays() {
     let rules = rule_pack_path();
     let arguments = ["--regions", "eu", "--nodes", "1", "--rules", &rules];
     let write = |cluster: &TestCluster, name: &str, text: &str| std::fs::write(cluster.path(name), text).unwrap();

@@ -3,7 +3,7 @@
 use crate::harness::{TestCluster, holdfast, output_text};
 
 #[test]
-fn renew_preserves_foreign_certificates() {
+fn renew_command_preserves_certificates_of_other_authorities() {
     // Both authorities have the same name.
     let one_node = ["--regions", "eu", "--nodes", "1"];
     let cluster = TestCluster::init(&one_node);

@@ -179,7 +179,7 @@ impl TestAccounts {
 
 // Invariant (backups): A lost cluster comes back as it was, without what was erased since.
 #[tokio::test]
-async fn three_regions_restore_twice_without_loss() {
+async fn three_region_cluster_is_restored_twice_without_data_loss() {
     let mut cluster = start_with_backups("eu,us,ap", "1").await;
     let mut codes = TotpCodes::new(&cluster.first_admin.totp);
     let mut accounts = TestAccounts::create(&cluster, &mut codes).await;
@@ -258,7 +258,7 @@ async fn three_regions_restore_twice_without_loss() {
 }
 
 #[tokio::test]
-async fn interrupted_restore_resumes_and_timelines_never_mix() {
+async fn interrupted_restore_resumes_and_mismatched_restore_times_are_rejected() {
     let mut cluster = start_with_backups("eu,us", "1").await;
     let mut codes = TotpCodes::new(&cluster.first_admin.totp);
     let admins = login_admin_everywhere(&cluster, &mut codes).await;
@@ -343,7 +343,7 @@ pub fn damage_archive(cluster: &TestCluster, node: &str) {
 }
 
 #[tokio::test]
-async fn archive_survives_node_replacement_and_restore() {
+async fn event_archive_survives_node_replacement_and_restore() {
     /// An archive writes files at once when it has this many events.
     const EVENTS: u64 = 50_000;
     let nodes = ["eu-1", "eu-2", "eu-3"];

@@ -98,7 +98,7 @@ async fn rolled_back_region_stops_before_acknowledging_writes() {
 }
 
 #[tokio::test]
-async fn diverged_region_stops_and_keeps_its_writes() {
+async fn diverged_region_stops_and_its_writes_remain_exportable() {
     let mut fixture = start_rolled_back_region().await;
     fixture.cluster.stop("us-1").await;
     fixture.cluster.restart("eu-1").await;
@@ -135,7 +135,7 @@ async fn diverged_region_stops_and_keeps_its_writes() {
 
 // Invariant (durability): The only region stops behind its last backup, and no feed continues across the rollback.
 #[tokio::test]
-async fn only_region_stops_when_behind_its_backup() {
+async fn single_region_cluster_stops_when_older_than_its_backup() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     let changes = "/v1/tenants/acme/tables/contacts/changes?wait=0";
     let follow = async |fixture: &Fixture, position: &str| {
@@ -174,7 +174,7 @@ async fn only_region_stops_when_behind_its_backup() {
 }
 
 #[tokio::test]
-async fn missed_audit_entries_are_not_a_rollback() {
+async fn restarted_node_missing_audit_entries_is_not_considered_rolled_back() {
     let mut fixture = Fixture::new(start_with_backups("eu", "3").await, &["eu"]).await;
     for round in 0..3 {
         fixture.cluster.stop("eu-2").await;
@@ -186,7 +186,7 @@ async fn missed_audit_entries_are_not_a_rollback() {
 }
 
 #[tokio::test]
-async fn rolled_back_follower_catches_up() {
+async fn follower_reverted_to_disk_snapshot_catches_up() {
     let mut fixture = Fixture::new(TestCluster::start("eu", "3").await, &["eu"]).await;
     take_snapshot(&mut fixture.cluster, "eu-2").await;
     fixture.write_sample("eu-2", "forgotten").await;
@@ -248,7 +248,7 @@ fn clone_node(cluster: &TestCluster, node: &str) {
 }
 
 #[tokio::test]
-async fn original_refuses_to_start_beside_clone() {
+async fn node_refuses_to_start_while_its_clone_runs() {
     let mut cluster = TestCluster::start("eu", "3").await;
     cluster.stop("eu-1").await;
     clone_node(&cluster, "eu-1");
@@ -265,7 +265,7 @@ async fn original_refuses_to_start_beside_clone() {
 }
 
 #[tokio::test]
-async fn clone_refuses_to_start_beside_original() {
+async fn cloned_node_refuses_to_start_while_original_runs() {
     let mut cluster = TestCluster::start("eu", "1").await;
     cluster.stop("eu-1").await;
     clone_node(&cluster, "eu-1");

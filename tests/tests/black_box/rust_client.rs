@@ -36,7 +36,7 @@ fn node_url(test_cluster: &TestCluster, node: &str) -> String {
 }
 
 #[tokio::test]
-async fn readme_example_works() {
+async fn rust_client_readme_example_works() {
     let readme = std::fs::read_to_string("../crates/client/README.md").expect("there is a README");
     let code = readme.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next()).expect("it has an example");
     let example = std::fs::read_to_string("../crates/client/examples/contacts.rs").expect("there is the example");
@@ -76,7 +76,7 @@ async fn readme_example_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shared_client_never_loses_changes_or_values() {
+async fn concurrent_rust_client_loses_no_changes_and_rejects_unrepresentable_values() {
     let test_cluster = TestCluster::start("eu", "1").await;
     let cluster = connect_as_agent(&test_cluster, &node_url(&test_cluster, "eu-1")).await;
     let contacts_table = cluster.table("acme", "contacts");
@@ -115,7 +115,7 @@ async fn shared_client_never_loses_changes_or_values() {
 }
 
 #[tokio::test]
-async fn typed_client_round_trips_and_releases_exports() {
+async fn typed_rust_client_preserves_values_and_closes_unfinished_exports() {
     #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
     struct Call {
         at: String,
@@ -181,7 +181,7 @@ async fn typed_client_round_trips_and_releases_exports() {
 }
 
 #[tokio::test]
-async fn field_rename_makes_filtered_feed_stale() {
+async fn field_rename_marks_filtered_change_feed_as_stale() {
     let test_cluster = TestCluster::start("eu", "1").await;
     let table = "/v1/tenants/acme/tables/contacts";
     let acme =

@@ -53,7 +53,7 @@ async fn login_enforces_password_and_totp_rules() {
 }
 
 #[tokio::test]
-async fn similar_password_is_accepted_with_warning() {
+async fn new_password_similar_to_current_is_accepted_with_warning() {
     const WARNING: &str = "too similar to the current one";
     let cluster = TestCluster::start("eu", "1").await;
     let anonymous = cluster.client("eu-1");
@@ -91,7 +91,7 @@ async fn similar_password_is_accepted_with_warning() {
 }
 
 #[tokio::test]
-async fn recovered_admin_logs_in_with_one_code() {
+async fn recovered_admin_needs_only_one_totp_code_to_log_in() {
     let cluster = TestCluster::start("eu", "1").await;
     let home = tempfile::tempdir().unwrap();
     let run = |line: String, variables: &[(&str, &str)]| {
@@ -130,7 +130,7 @@ async fn recovered_admin_logs_in_with_one_code() {
 }
 
 #[tokio::test]
-async fn failed_logins_reveal_nothing_and_lock_account() {
+async fn failed_logins_hide_account_existence_and_cause_lockout() {
     let cluster = TestCluster::start("eu", "1").await;
     let anonymous = cluster.client("eu-1");
     let attempt = async |login: &str, password: &str| {
@@ -153,7 +153,7 @@ async fn failed_logins_reveal_nothing_and_lock_account() {
 }
 
 #[tokio::test]
-async fn session_is_address_bound_and_revoked_everywhere() {
+async fn session_is_bound_to_ip_and_logout_reaches_all_nodes() {
     let cluster = TestCluster::start("eu", "3").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let token = admin.token.clone().unwrap();
@@ -214,7 +214,7 @@ async fn roles_allow_only_their_own_actions() {
 }
 
 #[tokio::test]
-async fn only_another_admin_changes_or_disables_account() {
+async fn account_can_be_changed_only_by_another_admin() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let TestTenant { admin: tenant_admin, agent } = TestTenant::create(&admin, "acme").await;

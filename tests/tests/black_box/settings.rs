@@ -95,7 +95,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn node_with_different_settings_is_reported_until_import() {
+async fn status_reports_differing_node_settings_until_they_are_imported() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     fixture.join_by_token("eu-2");
     fixture.wait_for_status("backup differs between eu-1 and eu-2").await;
@@ -127,7 +127,7 @@ async fn node_with_different_settings_is_reported_until_import() {
 }
 
 #[tokio::test]
-async fn all_nodes_validate_pipeline_and_report_missing_secret() {
+async fn pushed_pipeline_is_validated_by_all_nodes_including_secrets() {
     let mut fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu"]).await;
     import_settings(&fixture.cluster, &fixture.admin).await;
     let address = free_addresses().api;
@@ -193,7 +193,7 @@ async fn start_with_strict_rollout() -> Fixture {
 }
 
 #[tokio::test]
-async fn flooding_rule_is_rolled_back_after_crash() {
+async fn rule_raising_too_many_alerts_is_rolled_back_despite_crash() {
     let mut fixture = start_with_strict_rollout().await;
     fs::write(fixture.cluster.path("git/rules/pack/marked.yml"), marked_rule("new")).unwrap();
     expect_success(&fixture.push_settings(&[]));
@@ -210,7 +210,7 @@ async fn flooding_rule_is_rolled_back_after_crash() {
 }
 
 #[tokio::test]
-async fn shadow_and_rejected_rules_stay_off_after_crash() {
+async fn shadow_and_rejected_rules_raise_no_alerts_after_crash() {
     let mut fixture = start_with_strict_rollout().await;
     let file = fixture.cluster.path("git/rules/pack/marked.yml");
     replace_in_file(&file, "condition: one", "condition: two");
@@ -289,7 +289,7 @@ async fn disabling_rule_for_tenant_is_audited() {
 }
 
 #[tokio::test]
-async fn narrowing_pack_from_all_tenants_is_audited() {
+async fn restricting_rule_pack_to_fewer_tenants_is_audited() {
     let fixture = start_with_shared_pack().await;
     import_settings(&fixture.cluster, &fixture.admin).await;
     fixture.wait_for_shards("steady", true).await;
@@ -299,7 +299,7 @@ async fn narrowing_pack_from_all_tenants_is_audited() {
 }
 
 #[tokio::test]
-async fn pack_removed_while_offline_is_audited() {
+async fn rule_pack_removal_while_node_is_down_is_audited() {
     let mut fixture = start_with_shared_pack().await;
     fixture.wait_for_shards("steady", true).await;
     fixture.cluster.kill("eu-1");
@@ -309,7 +309,7 @@ async fn pack_removed_while_offline_is_audited() {
 }
 
 #[tokio::test]
-async fn backup_destination_changes_live_and_settings_restore() {
+async fn backup_destination_is_changeable_at_runtime_and_survives_restore() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     import_settings(&fixture.cluster, &fixture.admin).await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -351,7 +351,7 @@ async fn backup_destination_changes_live_and_settings_restore() {
 }
 
 #[tokio::test]
-async fn restore_repeats_no_alert_of_changed_rule() {
+async fn restore_does_not_duplicate_alerts_of_changed_rule() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     import_settings(&fixture.cluster, &fixture.admin).await;
     fixture.wait_for_shards("steady", true).await;

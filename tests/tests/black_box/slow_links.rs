@@ -88,7 +88,7 @@ async fn write_megabytes(fixture: &Fixture, records: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn follower_is_ready_only_after_catching_up() {
+async fn follower_behind_slow_link_is_ready_only_after_catching_up() {
     let mut fixture = Fixture::new(TestCluster::start("eu", "3").await, &["eu"]).await;
     let status_once_body_has = async |cluster: &TestCluster, node: &str, path: &str, text: &str| {
         wait_until(&format!("{node}{path}: {text}"), async || {
@@ -119,7 +119,7 @@ async fn follower_is_ready_only_after_catching_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn region_catches_up_on_records_and_recordings() {
+async fn region_behind_slow_link_catches_up_on_records_and_recordings() {
     let mut fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu", "us"]).await;
     fixture.write_sample("us-1", "first").await;
     fixture.cluster.kill("us-1");
@@ -136,7 +136,7 @@ async fn region_catches_up_on_records_and_recordings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_snapshot_is_fetched_only_once() {
+async fn snapshot_over_slow_link_is_fetched_only_once() {
     let mut fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu", "us"]).await;
     set_retention(&fixture.admin, json!({"logs": {"changes": 1, "missing-changes": 2}})).await;
     fixture.write_sample("us-1", "first").await;

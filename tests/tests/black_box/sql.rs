@@ -207,7 +207,7 @@ async fn check_export_snapshot(agent: &Client) {
 }
 
 #[tokio::test]
-async fn parallel_scan_reads_each_record_once_in_order() {
+async fn parallel_sql_scan_reads_each_record_once_in_order() {
     const COUNT: u64 = 24_000;
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
@@ -293,7 +293,7 @@ async fn check_column_cache_invalidation(acme: &TestTenant, sum: u64) {
 }
 
 #[tokio::test]
-async fn large_postgres_result_is_relayed_intact() {
+async fn large_postgres_port_result_is_relayed_between_nodes_intact() {
     let open_ports = |cluster: &TestCluster| {
         for (_, node) in cluster.description.nodes() {
             let path = cluster.config_path(&node.name);

@@ -83,7 +83,7 @@ async fn enable_strict_mode(cli: &Cli, TestTenant { admin: tina, agent: ann }: &
 }
 
 #[tokio::test]
-async fn strict_mode_needs_approval_and_disabling_alerts() {
+async fn strict_mode_requires_approvals_and_disabling_it_raises_alert() {
     let mut cluster = TestCluster::start("eu", "1").await;
     let ada = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let acme = TestTenant::create(&ada, "acme").await;

@@ -56,7 +56,7 @@ async fn metrics_need_token_but_health_checks_do_not() {
 }
 
 #[tokio::test]
-async fn strict_restore_takes_handover_not_private_key() {
+async fn restore_in_strict_mode_requires_handover_instead_of_private_key() {
     let configure_backups = |cluster: &TestCluster| {
         fs::create_dir_all(cluster.path("backups")).unwrap();
         let recipient = generate_age_key(&cluster.path("backup.key"));

@@ -110,7 +110,7 @@ fn with_default_merge(fields: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn history_keeps_earlier_versions() {
+async fn table_history_keeps_earlier_record_versions() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let TestTenant { admin: tenant_admin, agent, .. } = TestTenant::create(&admin, "acme").await;
@@ -149,7 +149,7 @@ async fn history_keeps_earlier_versions() {
 }
 
 #[tokio::test]
-async fn strong_tables_and_stock_stay_consistent_across_regions() {
+async fn strong_tables_and_bounded_counters_stay_consistent_across_regions() {
     let mut cluster = TestCluster::start("eu,us,ap", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let TestTenant { admin: tenant_admin, agent: eu, .. } = TestTenant::create(&admin, "acme").await;
@@ -316,7 +316,7 @@ async fn field_type_change_keeps_values() {
 }
 
 #[tokio::test]
-async fn duplicates_are_listed_until_resolved() {
+async fn records_with_duplicate_values_are_listed_until_resolved() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let TestTenant { admin: tenant_admin, agent } = TestTenant::create(&admin, "acme").await;

@@ -110,7 +110,7 @@ fn wait_until(description: &str, condition: impl Fn() -> bool) {
 }
 
 #[test]
-fn first_demo_builds_and_second_reuses_build() {
+fn dev_script_builds_once_and_reuses_build_for_second_demo() {
     let machine = FakeMachine::new();
     let (code, text) = machine.run_dev(&["demo", "--keep"]);
     assert_eq!(code, Some(0), "{text}");
@@ -123,7 +123,7 @@ fn first_demo_builds_and_second_reuses_build() {
 }
 
 #[test]
-fn released_readme_build_commands_work() {
+fn dev_script_accepts_build_commands_from_earlier_readmes() {
     let machine = FakeMachine::new();
     let bash = |lines: &str| {
         let script = format!("set -e\n{lines}");
@@ -146,7 +146,7 @@ fn released_readme_build_commands_work() {
 }
 
 #[test]
-fn upgrade_runs_from_all_releases_or_one() {
+fn dev_upgrade_command_covers_all_releases_or_the_named_one() {
     let machine = FakeMachine::new();
     for release in ["259cb90", "27d2cf5c", "45b0837b", "a3cf2b85"] {
         let folder = machine.path(&format!("home/.cache/holdfast/released-{release}"));
@@ -169,7 +169,7 @@ fn upgrade_runs_from_all_releases_or_one() {
 }
 
 #[test]
-fn crate_tests_skip_other_builds_and_list_ignored() {
+fn dev_test_command_builds_one_crate_and_lists_ignored_tests() {
     let machine = FakeMachine::new();
     fs::write(machine.path("checkout/crates/storage/Cargo.toml"), "[package]\nname = \"disks\"\n").unwrap();
     let run = |output: &str| {
@@ -188,7 +188,7 @@ fn crate_tests_skip_other_builds_and_list_ignored() {
 }
 
 #[test]
-fn check_builds_nothing_and_fails_on_warnings() {
+fn dev_check_command_builds_nothing_and_fails_on_warnings() {
     let machine = FakeMachine::new();
     for (output, expected) in [("Finished", 0), ("warning: `store` (lib) generated 1 warning", 1)] {
         fs::write(machine.path("home/output"), output).unwrap();
@@ -198,7 +198,7 @@ fn check_builds_nothing_and_fails_on_warnings() {
 }
 
 #[test]
-fn bench_builds_only_needed_binaries() {
+fn dev_bench_command_builds_only_needed_binaries() {
     let machine = FakeMachine::new();
     for (options, programs) in [
         (["--only", "detection"], "benches"),
@@ -217,7 +217,7 @@ fn bench_builds_only_needed_binaries() {
 }
 
 #[test]
-fn build_failure_prints_log_and_advice() {
+fn dev_script_prints_log_and_advice_on_build_failure() {
     let machine = FakeMachine::new();
     for (file, error, advice) in [
         ("broken-cxx", "no such header", "run it again once that is mended"),
@@ -241,7 +241,7 @@ fn build_failure_prints_log_and_advice() {
 }
 
 #[test]
-fn interrupted_build_kills_its_children() {
+fn interrupted_dev_script_kills_its_child_processes() {
     for signal in ["INT", "TERM", "HUP"] {
         let machine = FakeMachine::new();
         fs::write(machine.path("home/hang"), "").unwrap();
@@ -261,7 +261,7 @@ fn interrupted_build_kills_its_children() {
 }
 
 #[test]
-fn missing_toolchain_and_unknown_command_are_reported() {
+fn dev_script_reports_missing_toolchain_and_unknown_command() {
     let machine = FakeMachine::new();
     let (code, text) = machine.run_dev(&["dmeo"]);
     assert!(code.is_some_and(|code| code != 0) && text.contains("there is no command 'dmeo'"), "{text}");

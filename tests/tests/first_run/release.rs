@@ -57,7 +57,7 @@ fn run_release(machine: &FakeMachine, arguments: &[&str]) -> (Option<i32>, Strin
 }
 
 #[test]
-fn interrupted_release_resumes_within_step() {
+fn interrupted_release_script_resumes_in_middle_of_step() {
     let machine = create_repository();
     let slice = machine.path("home/release/first-slice");
     fs::create_dir(machine.path("home/release")).and_then(|()| fs::write(&slice, "0")).unwrap();
@@ -77,7 +77,7 @@ fn interrupted_release_resumes_within_step() {
 }
 
 #[test]
-fn fix_reruns_only_failed_part_lint_and_tests() {
+fn release_script_after_fix_reruns_only_failures_lint_and_tests() {
     let machine = create_repository();
     fs::write(machine.path("home/failing"), "chaos model --plant torn:atomicity").unwrap();
     let (code, text, _) = run_release(&machine, &[]);

@@ -57,7 +57,7 @@ fn check_rule_actions(tree: &FileTree) -> Vec<String> {
 }
 
 #[test]
-fn audit_actions_match_code_and_rules() {
+fn audit_action_catalogue_agrees_with_code_and_detection_rules() {
     let tree = FileTree::read_repository();
     assert!(!catalogue(&tree).is_empty());
     assert_no_violations(&check_actions_are_written(&tree));
@@ -65,7 +65,7 @@ fn audit_actions_match_code_and_rules() {
 }
 
 #[test]
-fn checks_catch_unwritten_and_unknown_actions() {
+fn audit_action_lint_detects_unused_and_unknown_actions() {
     let catalogue = "    Login = \"login\",\n    Logout = \"logout\",\n";
     let used = "draft(audit::Action::Login)";
     assert_finds(check_actions_are_written, &[(CATALOGUE, catalogue), ("crates/a/src/b.rs", used)], &["logout"]);

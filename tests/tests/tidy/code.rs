@@ -219,7 +219,7 @@ fn check_compat_switches(tree: &FileTree) -> Vec<String> {
 }
 
 #[test]
-fn compat_switches_last_one_release() {
+fn compatibility_switches_are_removed_after_one_release() {
     assert_no_violations(&check_compat_switches(&FileTree::read_repository()));
     let compat = "pub enum FeatureVersion {\nOld,\nLast,\nNew,\n}\npub mod since {\nconst A: FeatureVersion = Last;\n\
                   const B: FeatureVersion = New;\n}\nconst OLDEST_PEER: Self = Self::Old;";
@@ -227,7 +227,7 @@ fn compat_switches_last_one_release() {
 }
 
 #[test]
-fn feature_versions_are_named_only_in_compat() {
+fn feature_versions_are_referenced_only_in_compat_module() {
     assert_no_violations(&check_feature_version_use(&FileTree::read_repository()));
     assert_finds(
         check_feature_version_use,
@@ -237,7 +237,7 @@ fn feature_versions_are_named_only_in_compat() {
 }
 
 #[test]
-fn comments_start_with_noun_or_verb() {
+fn no_comment_line_begins_with_a_question_word() {
     assert_no_violations(&check_comment_openers(&FileTree::read_repository()));
 }
 
@@ -252,12 +252,12 @@ fn system_clock_is_read_in_one_file() {
 }
 
 #[test]
-fn files_stay_within_line_limit() {
+fn source_files_stay_within_line_limit() {
     assert_no_violations(&check_file_lengths(&FileTree::read_repository()));
 }
 
 #[test]
-fn code_has_no_leftovers_or_sleeps() {
+fn source_has_no_unfinished_markers_or_thread_sleeps() {
     assert_no_violations(&check_forbidden_code(&FileTree::read_repository()));
 }
 
@@ -267,12 +267,12 @@ fn every_file_has_module_docs() {
 }
 
 #[test]
-fn every_file_is_a_declared_module() {
+fn every_source_file_is_a_declared_module() {
     assert_no_violations(&check_undeclared_files(&FileTree::read_repository()));
 }
 
 #[test]
-fn checks_catch_code_violations() {
+fn source_lints_detect_planted_violations() {
     let pure = |code| [("crates/replication/src/a.rs", code)];
     assert_finds(check_purity, &pure("//! A.\nuse std::collections::BTreeMap;"), &[]);
     assert_finds(check_purity, &pure("//! A.\nlet now = Instant::now();"), &["a.rs:2: Instant::now"]);

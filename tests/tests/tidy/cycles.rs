@@ -172,7 +172,7 @@ fn crates_have_no_import_cycles() {
 }
 
 #[test]
-fn machine_folders_form_layers() {
+fn top_level_modules_of_machine_crate_have_no_cycles() {
     assert_no_violations(&check_folder_cycles(&FileTree::read_repository()));
     let files = [
         ("crates/machine/src/a.rs", "mod c;"),
@@ -184,7 +184,7 @@ fn machine_folders_form_layers() {
 }
 
 #[test]
-fn check_catches_import_cycles() {
+fn import_cycle_lint_detects_planted_cycles() {
     let tree = |b| {
         let lib = "mod a;\nmod b;\nmod c;\npub use a::A;\npub use c::C;\n";
         [("x/src/lib.rs", lib), ("x/src/a.rs", "use crate::{C, b::B};\n"), ("x/src/b.rs", b), ("x/src/c.rs", "")]

@@ -23,7 +23,7 @@ fn check_defect_names(tree: &FileTree) -> Vec<String> {
 }
 
 #[test]
-fn defect_names_are_unique() {
+fn planted_defect_names_are_unique_across_crates() {
     assert_no_violations(&check_defect_names(&FileTree::read_repository()));
     let first = r#"Defect::named("one")"#;
     let second = r#"Defect::named("two")"#;

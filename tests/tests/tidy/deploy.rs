@@ -70,7 +70,7 @@ fn check_drop_ins_documented(tree: &FileTree) -> Vec<String> {
 }
 
 #[test]
-fn systemd_unit_permits_documented_folders() {
+fn systemd_unit_allows_writing_to_documented_folders() {
     let tree = FileTree::read_repository();
     assert!(
         tree.get(UNIT_FILE).is_some_and(|unit| unit.contains("\nProtectSystem=strict\n")) && tree.contains(DROP_INS)
@@ -83,7 +83,7 @@ fn systemd_unit_permits_documented_folders() {
 }
 
 #[test]
-fn checks_catch_folder_and_drop_in_errors() {
+fn systemd_lints_detect_unwritable_folders_and_undocumented_drop_ins() {
     let unit = "StateDirectory=holdfast/%i\nReadWritePaths=-/mnt/a /mnt/b\nReadWritePaths=-/etc/holdfast/nodes/%i/c\n";
     let good = "to = \"/mnt/a/eu\"\nfrom = \"end\"\nfolder = \"c\"\ndata = \"/var/lib/holdfast/zone\"\n";
     let bad = "from = \"/mnt/ab\"\nto = \"/mnt/b\"\nfolder = \"d\"\n";
@@ -94,7 +94,7 @@ fn checks_catch_folder_and_drop_in_errors() {
 }
 
 #[test]
-fn alerts_use_only_existing_metrics() {
+fn prometheus_alerts_use_only_existing_metrics() {
     assert_no_violations(&check_alert_metrics(&FileTree::read_repository()));
 }
 
@@ -109,7 +109,7 @@ fn alert_rules_pass_promtool_tests() {
 }
 
 #[test]
-fn check_catches_unknown_metric() {
+fn prometheus_alert_lint_detects_unknown_metric() {
     let metric = ("crates/replica/src/telemetry/metrics.rs", "gauge(\"holdfast_a\")");
     assert_finds(
         check_alert_metrics,

@@ -105,26 +105,26 @@ fn check_sentence_per_line(tree: &FileTree) -> Vec<String> {
 }
 
 #[test]
-fn generated_pages_are_current() {
+fn generated_documentation_is_up_to_date() {
     let output = std::process::Command::new("python3").args(["../docs/generate.py", "--check"]).output();
     let output = output.expect("python3 is installed, as by ./dev test");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
-fn relative_links_resolve() {
+fn relative_links_in_docs_point_to_existing_files() {
     let tree = FileTree::read_repository();
     assert!(rust_files(&tree).count() > 100, "the repository was not found");
     assert_no_violations(&check_links(&tree));
 }
 
 #[test]
-fn every_rule_has_test_case() {
+fn every_detection_rule_has_test_case() {
     assert_no_violations(&check_rule_tests(&FileTree::read_repository()));
 }
 
 #[test]
-fn no_file_contains_local_paths() {
+fn no_file_contains_paths_of_developer_machines() {
     assert_no_violations(&check_local_paths(&FileTree::read_repository()));
 }
 
@@ -134,7 +134,7 @@ fn docs_have_one_sentence_per_line() {
 }
 
 #[test]
-fn checks_catch_doc_violations() {
+fn documentation_lints_detect_planted_violations() {
     assert_finds(
         check_links,
         &[("docs/a.md", "[b](b.md) [c](../c.md#x) [d](https://d)"), ("c.md", "")],

@@ -148,12 +148,12 @@ fn check_runtimes(tree: &FileTree) -> Vec<String> {
 }
 
 #[test]
-fn dependencies_match_architecture_table() {
+fn crate_dependencies_match_table_in_architecture_doc() {
     assert_no_violations(&check_dependencies(&FileTree::read_repository()));
 }
 
 #[test]
-fn versions_are_only_in_root_manifest() {
+fn dependency_versions_are_only_in_root_manifest() {
     assert_no_violations(&check_versions(&FileTree::read_repository()));
 }
 
@@ -180,7 +180,7 @@ fn only_cli_starts_multi_thread_runtime() {
 }
 
 #[test]
-fn checks_catch_dependency_violations() {
+fn manifest_lints_detect_planted_violations() {
     let table = "<!-- tidy: dependencies -->\n| `model` | | |\n| `storage` | model | rocksdb |\n<!-- /tidy -->";
     let model = "[dependencies]\nserde.workspace = true";
     let storage = "[dependencies]\nmodel.workspace = true\nrocksdb.workspace = true";

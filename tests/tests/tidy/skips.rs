@@ -68,7 +68,7 @@ fn only_slow_and_external_data_tests_are_ignored() {
 }
 
 #[test]
-fn no_test_is_skipped() {
+fn no_test_skips_itself_silently() {
     assert_no_violations(&check_silent_skips(&FileTree::read_repository()));
     let test = |first: &str| format!("#[tokio::test]\nasync fn a() {{\n    {first}\n}}");
     assert_finds(check_silent_skips, &[("a.rs", &test("let Some(tool) = tool() else { return };"))], &["a.rs:3"]);

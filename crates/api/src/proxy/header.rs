@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn both_headers_accept_every_node_form() {
+    fn forwarded_header_parsers_accept_every_address_form() {
         for (text, hop) in [
             ("192.0.2.1", address_hop("192.0.2.1")),
             ("192.0.2.1:4711", address_hop("192.0.2.1")),
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn other_parameters_are_skipped() {
+    fn forwarded_header_parser_skips_unrelated_parameters() {
         let line = br#"proto=https, for=192.0.2.1;;by=_a,host="a,for=198.51.100.7;\"\\"; for=192.0.2.2"#;
         assert_eq!(
             parse_hops(ProxyHeader::Forwarded, line),
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_elements_are_reported() {
+    fn forwarded_header_parsers_report_malformed_elements() {
         let nodes = ["", "host", "192.0.2", "192.0.2.01", "192.0.2.1:", "192.0.2.1:65536", "[192.0.2.1]", "[::1", "_"];
         let elements = [
             "",
@@ -211,7 +211,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn address_with_port_round_trips(address in any::<IpAddr>(), port in any::<u16>()) {
+        fn forwarded_header_parsers_extract_address_from_address_with_port(address in any::<IpAddr>(), port in any::<u16>()) {
             let socket = SocketAddr::new(address, port);
             let expected = vec![hop_from_address(address)];
             prop_assert_eq!(parse_hops(ProxyHeader::XForwardedFor, socket.to_string().as_bytes()), expected.clone());
@@ -220,7 +220,7 @@ mod tests {
         }
 
         #[test]
-        fn parser_never_panics(line in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn forwarded_header_parsers_never_panic(line in proptest::collection::vec(any::<u8>(), 0..80)) {
             prop_assert!(!parse_hops(ProxyHeader::Forwarded, &line).is_empty() && !parse_hops(ProxyHeader::XForwardedFor, &line).is_empty());
         }
     }

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_report_source() {
+    fn proxy_protocol_v1_and_v2_yield_source_address() {
         let source = Some(IpAddr::from([192, 0, 2, 1]));
         assert_source(b"PROXY TCP4 192.0.2.1 10.0.0.1 56324 443\r\n", source);
         assert_source(b"PROXY TCP6 ::ffff:192.0.2.1 ::ffff:10.0.0.1 56324 443\r\n", source);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn health_checks_and_other_transports_have_no_source() {
+    fn proxy_protocol_health_check_or_non_tcp_has_no_source_address() {
         let longest = format!("PROXY UNKNOWN {0} {0} 65535 65535\r\n", ["ffff"; 8].join(":"));
         assert_eq!(longest.len(), TEXT_BYTES_MAX);
         assert_source(longest.as_bytes(), None);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_headers_report_cause() {
+    fn malformed_proxy_protocol_header_gives_specific_error() {
         let line = |text: &str| text.as_bytes().to_vec();
         for (header, cause) in [
             (line("GET / HTTP/1.1\r\n"), "neither a PROXY"),
@@ -179,7 +179,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn tlvs_are_skipped(rest in any::<[u8; 15]>(), tlvs in vec(any::<u8>(), 0..200)) {
+        fn proxy_protocol_parser_skips_tlvs(rest in any::<[u8; 15]>(), tlvs in vec(any::<u8>(), 0..200)) {
             let mut source = [0x20_u8; 16];
             source[1..].copy_from_slice(&rest);
             let block = [source.to_vec(), vec![1_u8; 20], tlvs].concat();
@@ -187,7 +187,7 @@ mod tests {
         }
 
         #[test]
-        fn parser_never_panics(start in 0..3_usize, rest in vec(any::<u8>(), 0..200)) {
+        fn proxy_protocol_parser_never_panics(start in 0..3_usize, rest in vec(any::<u8>(), 0..200)) {
             let mut bytes = [TEXT_SIGNATURE, BINARY_SIGNATURE].get(start).map_or(Vec::new(), |start| start.to_vec());
             bytes.extend(rest);
             if let Ok(Preamble::Complete { size_bytes, .. }) = parse_preamble(&bytes) {

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn proxy_header_is_read_without_consuming_tls() {
+    async fn proxy_protocol_header_is_read_without_consuming_tls_bytes() {
         let sent = b"PROXY TCP4 192.0.2.1 10.0.0.1 56324 443\r\n\x16\x03";
         for size in [1, 7, sent.len()] {
             let (mut client_end, mut server_end) = socket_pair().await;
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn proxy_protocol_connections_count_per_client() {
+    async fn connection_limit_applies_per_client_behind_proxy_protocol() {
         let clients = test_resolver();
         let _others = take_all_permits_but_one(&clients);
         let connect = async |source: &str| {
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn http_proxy_requests_count_per_client() {
+    fn request_limit_applies_per_client_behind_http_proxy() {
         let clients = test_resolver();
         let _others = take_all_permits_but_one(&clients);
         let sender = RequestSender::Proxy(ProxyHeader::XForwardedFor, clients);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn probe_addresses_are_rejected() {
+    fn client_addresses_reserved_for_probes_are_rejected() {
         for address in [model::probe::ADDRESS, model::probe::OTHER_ADDRESS] {
             let mut request = Request::new(());
             assert!(RequestSender::Client(address).attach_client_address(&mut request).is_none());
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn unlisted_proxy_logs_one_warning() {
+    fn forwarding_header_from_untrusted_proxy_is_logged_once() {
         let clients = test_resolver();
         let unlisted = RequestSender::Client([10, 0, 0, 3].into());
         let request = Request::builder().header("X-Forwarded-For", "192.0.2.1").body(()).unwrap();

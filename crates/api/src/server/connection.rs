@@ -172,9 +172,9 @@ impl RequestHandler {
         let is_h2 = request.version() == http::Version::HTTP_2;
         // `drain` discards the part of the body that the route leaves unread; `is_body_consumed` is false if that fails.
         let drain = BodyDrain::default();
-        let (head, body) = request.into_parts();
-        let body = drain.track(body, &head.headers);
-        let mut response = self.router.call(Request::from_parts(head, body)).await?;
+        let (parts, body) = request.into_parts();
+        let body = drain.track(body, &parts.headers);
+        let mut response = self.router.call(Request::from_parts(parts, body)).await?;
         let is_body_consumed = drain.finish().await;
         if is_body_consumed {
             self.sending.clear();

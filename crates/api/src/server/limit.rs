@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn limit_applies_per_address() {
+    async fn connection_limit_applies_per_client_address() {
         let limit = ConnectionLimit::new();
         let acquire = async |address: &str| {
             Some((limit.acquire_global().await, limit.try_acquire_for(address.parse().unwrap())?))

@@ -26,7 +26,7 @@ async fn read_response(stream: &mut TlsStream<TcpStream>) -> String {
 }
 
 #[tokio::test]
-async fn early_rejection_keeps_connection_usable() {
+async fn connection_stays_usable_after_rejection_with_unread_body() {
     let server = TestServer::start().await;
     let mut stream = server.connect(&[b"http/1.1"]).await;
     let cases = [
@@ -52,7 +52,7 @@ async fn early_rejection_keeps_connection_usable() {
 }
 
 #[tokio::test]
-async fn oversized_body_returns_413_and_closes() {
+async fn oversized_body_gets_413_and_connection_is_closed() {
     let server = TestServer::start().await;
     let mut stream = server.connect(&[b"http/1.1"]).await;
     let length = 4 * BODY_BYTES_MAX;
@@ -68,7 +68,7 @@ async fn oversized_body_returns_413_and_closes() {
 }
 
 #[tokio::test]
-async fn expect_continue_is_rejected_without_body() {
+async fn unauthenticated_expect_continue_request_is_rejected_before_body() {
     let server = TestServer::start().await;
     let mut stream = server.connect(&[b"http/1.1"]).await;
     let head = "POST /v1/tenants HTTP/1.1\r\nhost: x\r\nexpect: 100-continue\r\ncontent-length: 9\r\n\r\n";
@@ -78,7 +78,7 @@ async fn expect_continue_is_rejected_without_body() {
 }
 
 #[tokio::test]
-async fn http_2_rejection_does_not_reset_stream() {
+async fn rejecting_http_2_request_does_not_reset_stream() {
     let server = TestServer::start().await;
     let io = TokioIo::new(server.connect(&[b"h2"]).await);
     let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.unwrap();
@@ -126,7 +126,7 @@ async fn idle_http_2_connection_is_closed() {
 }
 
 #[tokio::test]
-async fn http_1_0_is_served() {
+async fn server_accepts_http_1_0_requests() {
     let server = TestServer::start().await;
     let mut stream = server.connect(&[b"http/1.0"]).await;
     stream.write_all(b"GET /healthz HTTP/1.0\r\n\r\n").await.unwrap();

@@ -65,7 +65,7 @@ fn problem_cases() -> Vec<(Problem, u16, &'static str)> {
 }
 
 #[tokio::test]
-async fn problems_have_stable_status_type_and_members() {
+async fn error_responses_have_stable_status_type_and_fields() {
     let gateway = Arc::new(FakeGateway::default());
     let router = test_router(&gateway);
     for (problem, status, kind) in problem_cases() {
@@ -93,7 +93,7 @@ async fn problems_have_stable_status_type_and_members() {
 }
 
 #[tokio::test]
-async fn panic_returns_500_and_server_continues() {
+async fn handler_panic_returns_500_and_server_continues() {
     let router = test_router(&Arc::default());
     let (_, document) = expect_problem(&router, "panic", 500, "internal").await;
     assert!(!document.to_string().contains("as the test asked"), "the panic message is not exposed");
@@ -101,12 +101,12 @@ async fn panic_returns_500_and_server_continues() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_request_returns_503() {
+async fn request_exceeding_time_limit_returns_503() {
     expect_problem(&test_router(&Arc::default()), "held", 503, "timeout").await;
 }
 
 #[tokio::test]
-async fn caller_has_trace_and_debug_hides_token() {
+async fn caller_carries_trace_context_and_omits_token_from_debug_output() {
     let gateway = Arc::new(FakeGateway::default());
     expect_problem(&test_router(&gateway), "k", 404, "not-found").await;
     let caller = gateway.caller.lock().unwrap().take().unwrap();

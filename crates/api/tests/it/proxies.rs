@@ -47,7 +47,7 @@ async fn observed_address(server: &TestServer, source: &str, preamble: &[u8], he
 }
 
 #[tokio::test]
-async fn proxy_is_trusted_only_for_its_mechanism() {
+async fn proxy_is_trusted_only_for_its_configured_header_or_protocol() {
     let server = start_server().await;
     assert_eq!(observed_address(&server, TCP_PROXY, PROXY_V1_LINE, BOTH_HEADERS).await, "192.0.2.1");
     assert_eq!(observed_address(&server, FORWARDED_PROXY, b"", BOTH_HEADERS).await, "192.0.2.2");
@@ -67,7 +67,7 @@ async fn http_proxy_is_trusted_behind_tcp_proxy() {
 }
 
 #[tokio::test]
-async fn proxy_without_client_reaches_only_public_routes() {
+async fn proxied_request_without_client_address_reaches_only_public_routes() {
     let server = start_server().await;
     let cases: [(&str, &[u8], &str, &str); 6] = [
         (TCP_PROXY, PROXY_V2_LOCAL, BOTH_HEADERS, "make it send the PROXY protocol"),
@@ -89,7 +89,7 @@ async fn proxy_without_client_reaches_only_public_routes() {
 }
 
 #[tokio::test]
-async fn malformed_proxy_header_fails_every_route() {
+async fn malformed_proxy_header_is_rejected_on_every_route() {
     let server = start_server().await;
     for path in [RECORD_PATH, "/healthz"] {
         let response =
@@ -100,7 +100,7 @@ async fn malformed_proxy_header_fails_every_route() {
 }
 
 #[tokio::test]
-async fn incomplete_proxy_header_times_out_without_blocking() {
+async fn incomplete_proxy_header_times_out_without_blocking_other_clients() {
     let server = start_server().await;
     let mut slow = connect(&server, TCP_PROXY, &PROXY_V1_LINE[..10]).await;
     assert_eq!(observed_address(&server, TCP_PROXY, PROXY_V1_LINE, "").await, "192.0.2.1");

@@ -120,7 +120,7 @@ async fn plaintext_connection_gets_no_response() {
 }
 
 #[tokio::test]
-async fn slow_handshake_times_out_without_blocking() {
+async fn slow_tls_handshake_times_out_without_blocking_other_clients() {
     let server = TestServer::start().await;
     let mut slow = TcpStream::connect(server.address).await.unwrap();
     slow.write_all(&[0x16, 0x03]).await.unwrap();
@@ -150,7 +150,7 @@ async fn oversized_headers_return_431() {
 }
 
 #[tokio::test]
-async fn garbage_with_trailing_bytes_returns_400() {
+async fn malformed_request_followed_by_more_bytes_returns_400() {
     let server = TestServer::start().await;
     let mut tls = server.connect(&[]).await;
     tls.write_all(b"\x00\x01 nonsense\r\n\r\nGET / HTTP/1.1\r\n\r\n").await.unwrap();
@@ -160,7 +160,7 @@ async fn garbage_with_trailing_bytes_returns_400() {
 }
 
 #[tokio::test]
-async fn shutdown_finishes_requests_and_stops_accepting() {
+async fn shutdown_finishes_running_requests_and_refuses_new_connections() {
     let mut server = TestServer::start().await;
     let io = TokioIo::new(server.connect(&[b"http/1.1"]).await);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.unwrap();

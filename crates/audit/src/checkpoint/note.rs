@@ -260,7 +260,7 @@ mod tests {
         Zb6KE6RyyBwJnAM=\n";
 
     #[test]
-    fn go_example_note_verifies() {
+    fn signed_note_from_go_reference_example_is_accepted() {
         let key: NoteKey = EXAMPLE_KEY.parse().unwrap();
         assert_eq!(key.to_string(), EXAMPLE_KEY);
         let note = Note::parse(EXAMPLE_NOTE).unwrap();
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn key_with_wrong_id_or_type_is_rejected() {
+    fn signed_note_key_with_wrong_id_or_type_is_rejected() {
         for text in [
             EXAMPLE_KEY.replace("c74f20a3", "c74f20a4"),
             EXAMPLE_KEY.replace("ARpc", "Ahpc"),
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_notes_are_rejected() {
+    fn malformed_signed_notes_are_rejected() {
         for text in [
             "",
             "\n\n",
@@ -306,7 +306,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_text_never_panics(text in "(.|\n|— |\n\n){0,200}") {
+        fn signed_note_and_key_parsers_never_panic(text in "(.|\n|— |\n\n){0,200}") {
             if let Ok(note) = Note::parse(&text) {
                 prop_assert_eq!(note.to_string(), text.clone());
             }

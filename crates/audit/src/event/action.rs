@@ -471,7 +471,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_unique_and_round_trip() {
+    fn audit_action_names_are_unique_and_round_trip() {
         let names: std::collections::BTreeSet<_> = Action::ALL.iter().map(Action::as_str).collect();
         assert_eq!(names.len(), Action::ALL.len());
         for action in Action::ALL {

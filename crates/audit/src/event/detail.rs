@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn detail_matches_golden_encoding() {
+    fn audit_detail_encoding_is_stable() {
         let detail = Detail { old: None, new: Some(json!({"b": null, "a": [1]})), salt: Salt::from_bytes([0xAB; 16]) };
         let encoded = String::from_utf8(detail.encode()).unwrap();
         assert!(encoded.ends_with(r#","salt":"abababababababababababababababab"}"#), "{encoded}");
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn null_differs_from_absent_value() {
+    fn audit_detail_distinguishes_null_from_absent_value() {
         for detail in [
             Detail { old: Some(json!(null)), new: None, salt: Salt::from_bytes([0; 16]) },
             Detail { old: None, new: Some(json!(null)), salt: Salt::from_bytes([0; 16]) },
@@ -184,14 +184,14 @@ mod tests {
     }
 
     #[test]
-    fn salt_changes_digest() {
+    fn audit_detail_digest_depends_on_salt() {
         let detail = |salt| Detail { old: None, new: Some(json!(1)), salt: Salt::from_bytes([salt; 16]) };
         assert_ne!(detail(0).digest(), detail(1).digest());
     }
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn audit_detail_decoder_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             let _ = Detail::decode(&bytes);
         }
     }

@@ -97,7 +97,7 @@ fn findings(log: &InMemoryAuditLog, checkpoint: &Checkpoint) -> Vec<Finding> {
 }
 
 #[test]
-fn intact_logs_verify_at_every_size() {
+fn verifier_accepts_intact_audit_log_of_any_size() {
     for size in [0, 1, 2, 3, 255, 256, 257, 511, 512, 700] {
         let (log, checkpoint) = build_log(size);
         let report = verify(&log, &checkpoint, None);
@@ -110,7 +110,7 @@ fn intact_logs_verify_at_every_size() {
 
 // Invariant (audit): Only entries before the signed one may be missing from an audit log.
 #[test]
-fn only_purged_entries_may_be_missing() {
+fn verifier_allows_only_purged_audit_entries_to_be_missing() {
     let (mut log, checkpoint) = build_log(700);
     log.entries[..256].iter_mut().for_each(Vec::clear);
     let truncated = checkpoint.clone().with_first_index(256);
@@ -127,7 +127,7 @@ fn only_purged_entries_may_be_missing() {
 }
 
 #[test]
-fn erased_details_are_counted_and_forged_reported() {
+fn verifier_counts_erased_audit_details_and_reports_forged_ones() {
     let (mut log, checkpoint) = build_log(30);
     log.details.remove(&3);
     log.details.insert(6, detail(7).encode());
@@ -137,7 +137,7 @@ fn erased_details_are_counted_and_forged_reported() {
 }
 
 #[test]
-fn swap_is_reported_at_both_indices() {
+fn swapped_audit_entries_are_reported_at_both_indices() {
     let (mut log, checkpoint) = build_log(600);
     log.entries.swap(17, 400);
     let expected = [Finding::Moved { index: 17, correct_index: 400 }, Finding::Moved { index: 400, correct_index: 17 }];
@@ -156,7 +156,7 @@ fn swap_is_reported_at_both_indices() {
 }
 
 #[test]
-fn dropped_entries_yield_one_finding() {
+fn consecutive_removed_audit_entries_are_reported_as_one_finding() {
     for (size, start, count) in [(600, 100, 1), (600, 100, 7), (600, 598, 1), (600, 599, 1), (300, 0, 1), (600, 255, 2)]
     {
         let (mut log, checkpoint) = build_log(size);
@@ -169,7 +169,7 @@ fn dropped_entries_yield_one_finding() {
 }
 
 #[test]
-fn truncated_log_reports_missing_tail() {
+fn verifier_reports_missing_tail_of_truncated_audit_log() {
     let (mut log, checkpoint) = build_log(600);
     log.entries.truncate(550);
     assert_eq!(findings(&log, &checkpoint), [Finding::Missing { index: 550, count: 50 }]);
@@ -180,7 +180,7 @@ fn truncated_log_reports_missing_tail() {
 }
 
 #[test]
-fn duplicated_entry_is_detected() {
+fn duplicated_audit_entry_is_detected() {
     let (mut log, checkpoint) = build_log(600);
     log.entries[101] = log.entries[400].clone();
     assert_eq!(findings(&log, &checkpoint), [Finding::Duplicated { index: 101, original: 400 }]);
@@ -195,7 +195,7 @@ fn duplicated_entry_is_detected() {
 }
 
 #[test]
-fn inserted_entry_is_detected() {
+fn inserted_audit_entry_is_detected() {
     let (mut log, checkpoint) = build_log(600);
     log.details.clear();
     log.entries.insert(300, leaf(9_999, &detail(0)));
@@ -206,7 +206,7 @@ fn inserted_entry_is_detected() {
 
 // Invariant (audit): A log that was edited and rehashed contradicts its checkpoint.
 #[test]
-fn fully_rehashed_log_contradicts_checkpoint() {
+fn edited_and_rehashed_audit_log_contradicts_signed_checkpoint() {
     let (mut log, checkpoint) = build_log(600);
     log.entries[101] = leaf(9_999, &detail(0));
     rehash(&mut log);
@@ -215,7 +215,7 @@ fn fully_rehashed_log_contradicts_checkpoint() {
 }
 
 #[test]
-fn rehashed_leaf_is_located_by_parent_tile() {
+fn forged_entry_with_matching_hash_is_located_by_parent_tile() {
     let (mut log, checkpoint) = build_log(600);
     let forged = leaf(10_000, &detail(0));
     log.hashes.get_mut(&0).unwrap()[301] = leaf_hash(&forged);
@@ -226,7 +226,7 @@ fn rehashed_leaf_is_located_by_parent_tile() {
 }
 
 #[test]
-fn forged_and_missing_tiles_are_detected() {
+fn forged_and_missing_hash_tiles_are_detected() {
     let forged_tile = |level, index, first, count| Finding::TileForged { level, index, first, count };
     let (log, checkpoint) = build_log(600);
     let mut changed = log.clone();
@@ -244,7 +244,7 @@ fn forged_and_missing_tiles_are_detected() {
 }
 
 #[test]
-fn earlier_checkpoint_detects_fork_and_truncation() {
+fn earlier_checkpoint_reveals_forked_or_truncated_audit_log() {
     let (log, checkpoint) = build_log(600);
     for size in [0, 1, 255, 256, 599, 600] {
         let (_, earlier) = build_log(size);
@@ -262,7 +262,7 @@ fn earlier_checkpoint_detects_fork_and_truncation() {
 }
 
 #[test]
-fn wrong_key_fails_before_any_entry() {
+fn audit_verification_with_wrong_key_fails_before_reading_entries() {
     let (mut log, checkpoint) = build_log(3);
     let note = checkpoint.sign(&signer()).unwrap().to_string();
     let other = NoteSigner::new(ORIGIN, SigningKey::from_seed(Secret::from_bytes([2; 32]))).unwrap();
@@ -271,7 +271,7 @@ fn wrong_key_fails_before_any_entry() {
 }
 
 #[test]
-fn findings_are_bounded() {
+fn audit_verification_report_limits_number_of_findings() {
     let (mut log, checkpoint) = build_log(6_000);
     log.details.clear();
     for (number, entry) in log.entries.iter_mut().enumerate() {
@@ -286,7 +286,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn flipped_bit_is_reported_at_its_index(size in 1_u64..700, seed in any::<u64>(), bit in any::<usize>()) {
+    fn audit_entry_with_flipped_bit_is_reported_at_its_index(size in 1_u64..700, seed in any::<u64>(), bit in any::<usize>()) {
         let (mut log, checkpoint) = build_log(size);
         let index = seed % size;
         let entry = &mut log.entries[index as usize];
@@ -298,7 +298,7 @@ proptest! {
 
     // Invariant (audit): Every edit of an entry is detected.
     #[test]
-    fn every_edit_of_entries_is_detected(
+    fn every_edit_of_audit_entries_is_detected(
         size in 2_u64..700,
         edits in proptest::collection::vec((0_u8..5, any::<usize>(), any::<usize>()), 1..5),
     ) {
@@ -323,7 +323,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_files_never_panic(
+    fn audit_verifier_never_panics_on_arbitrary_files(
         size in 0_u64..600,
         bytes in proptest::collection::vec(any::<u8>(), 0..100),
         missing in any::<u64>(),

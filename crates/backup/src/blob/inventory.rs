@@ -122,8 +122,8 @@ pub fn find_missing_archive_files(
     let lists = Vec::from_iter(full.parts.values().filter_map(|part| part.blobs.full_state.clone()));
     let mut walk = WalkResult::default();
     let mut entries = Vec::new();
-    let is_wanted = |name: BlobName| name.is_archive() && slots.contains(&name.slot());
-    walk.read_lists(catalog, &lists, &mut |entry| entries.extend(is_wanted(entry.name).then_some(entry)))?;
+    let is_selected = |name: BlobName| name.is_archive() && slots.contains(&name.slot());
+    walk.read_lists(catalog, &lists, &mut |entry| entries.extend(is_selected(entry.name).then_some(entry)))?;
     walk.damage.map_or(Ok(()), Err)?;
     if !entries.is_empty() {
         let stored = BlobFolder(catalog).list(slots)?;

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credential_profiles_are_never_mixed() {
+    fn aws_credentials_parser_takes_keys_from_one_profile_only() {
         let keys = |text: &str, profile| {
             parse_credentials(text, profile).map(|keys| keys.iter().map(|key| key.1).collect::<String>())
         };

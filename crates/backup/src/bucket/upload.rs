@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn part_sizes_grow_except_on_r2() {
+    fn multipart_upload_parts_grow_except_on_cloudflare_r2() {
         let sizes =
             |url| [0, 1_000, 9_999, 10_000].map(|part_count| next_part_bytes(url, part_count).map(|bytes| bytes >> 20));
         assert_eq!(sizes("https://a1.eu.r2.cloudflarestorage.com/vault"), [Some(64), Some(64), Some(64), None]);

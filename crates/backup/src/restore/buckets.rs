@@ -164,10 +164,10 @@ impl<'a> RestoredBuckets<'a> {
                         }
                         None => reader.restore(bucket, needed),
                     });
-                    let is_given_up = |name: BlobName| self.control.is_file_abandoned(name.tenant, name.id.0);
+                    let is_abandoned = |name: BlobName| self.control.is_file_loss_accepted(name.tenant, name.id.0);
                     page.iter()
                         .zip(result)
-                        .filter(|(needed, result)| result.is_ok() || !is_given_up(needed.name))
+                        .filter(|(needed, result)| result.is_ok() || !is_abandoned(needed.name))
                         .try_for_each(|(needed, result)| record_outcome(&mut counts, needed, result, progress))
                 })?;
             }
@@ -413,7 +413,7 @@ mod tests {
     use storage::MemoryEngine;
 
     #[test]
-    fn restore_writes_only_verified_blobs_once() {
+    fn blob_restore_skips_damaged_and_already_restored_files() {
         let folder = tempfile::tempdir().unwrap();
         let data = tempfile::tempdir().unwrap();
         let catalog = catalog_with_backups(folder.path(), 0, &[]);

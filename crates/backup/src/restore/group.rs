@@ -38,7 +38,7 @@ struct ResumePoint {
 
 /// Applies the rows of a segment in chunks, and skips those that an earlier attempt has applied.
 struct SegmentLoader<'a> {
-    rebuild: &'a mut GroupRebuilder,
+    rebuilder: &'a mut GroupRebuilder,
     /// Whether the segment has a full state instead of an increment.
     is_full_state: bool,
     /// The progress of an earlier attempt. Its hash is cleared once it has been compared.
@@ -51,13 +51,13 @@ struct SegmentLoader<'a> {
 
 impl<'a> SegmentLoader<'a> {
     fn new(
-        rebuild: &'a mut GroupRebuilder,
+        rebuilder: &'a mut GroupRebuilder,
         is_full_state: bool,
         resume: ResumePoint,
         cut: Option<&'a GroupCut>,
     ) -> Self {
         Self {
-            rebuild,
+            rebuilder,
             is_full_state,
             resume,
             cut,
@@ -86,9 +86,13 @@ impl<'a> SegmentLoader<'a> {
             return Err(io::Error::other(REPLACED_MESSAGE));
         }
         // The resume point is stored before the chunk, so that a crash in the middle of the chunk resumes here.
-        self.rebuild.checkpoint(&encode(&ResumePoint { chunks, hash, ..self.resume }))?;
+        self.rebuilder.checkpoint(&encode(&ResumePoint { chunks, hash, ..self.resume }))?;
         chunk.writes().try_for_each(|row| {
-            if self.is_full_state { self.rebuild.put_full_backup_row(row) } else { self.rebuild.put_increment_row(row) }
+            if self.is_full_state {
+                self.rebuilder.put_full_backup_row(row)
+            } else {
+                self.rebuilder.put_increment_row(row)
+            }
         })
     }
 
@@ -98,7 +102,7 @@ impl<'a> SegmentLoader<'a> {
         if self.resume.hash.is_some() {
             return Err(io::Error::other(REPLACED_MESSAGE));
         }
-        self.rebuild.checkpoint(&encode(&ResumePoint { chunks: self.chunk_count, ..self.resume }))
+        self.rebuilder.checkpoint(&encode(&ResumePoint { chunks: self.chunk_count, ..self.resume }))
     }
 }
 
@@ -119,10 +123,10 @@ impl RestoreSource {
             Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
         let cut = self.compute_cut(chain, &name, local_origin, only_tenant)?;
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.catalog.region.as_str(), group);
-        let mut rebuild = GroupRebuilder::new(group, NO_ORIGIN, cluster.partitions, state_store, log_writer)?;
-        rebuild.departed_tenants.clone_from(&restored_control.departed_tenants);
+        let mut rebuilder = GroupRebuilder::new(group, NO_ORIGIN, cluster.partitions, state_store, log_writer)?;
+        rebuilder.departed_tenants.clone_from(&restored_control.departed_tenants);
         let mut resume_point: ResumePoint =
-            rebuild.last_checkpoint()?.as_deref().map(decode).transpose()?.unwrap_or_default();
+            rebuilder.last_checkpoint()?.as_deref().map(decode).transpose()?.unwrap_or_default();
         // The backups before a group was added have no part for it.
         resume_point.link_index = resume_point.link_index.max(
             chain
@@ -148,7 +152,7 @@ impl RestoreSource {
                     .get(tenant)
                     .is_some_and(|owner| owner.allows_region(local_origin.region));
                 if is_here && chain.group_of(cluster.partition(*tenant), cluster.groups) == group {
-                    rebuild.set_history_days(*tenant, *table, *days)?;
+                    rebuilder.set_history_days(*tenant, *table, *days)?;
                 }
             }
             // A backup can have changes from shortly after its time, but none from after that of the next one. So
@@ -157,8 +161,8 @@ impl RestoreSource {
             let bridged = chain.bridged_backups.iter().find(|manifest| manifest.number == chain.links[index].number);
             if file.is_some() || bridged.is_some() {
                 // The cut has chosen the changes, whatever their stamps.
-                rebuild.start_increment(local_origin, cut.map(|_| Hlc::from_bits(u64::MAX)));
-                let mut loader = SegmentLoader::new(&mut rebuild, index == 0, resume_point, cut);
+                rebuilder.start_increment(local_origin, cut.map(|_| Hlc::from_bits(u64::MAX)));
+                let mut loader = SegmentLoader::new(&mut rebuilder, index == 0, resume_point, cut);
                 if let Some(link) = bridged {
                     self.load_bridged_link(chain, link, (group, cluster.groups), progress, &mut loader)?;
                 } else if let Some(file) = file {
@@ -167,24 +171,24 @@ impl RestoreSource {
                 loader.finish()?;
             }
             // A link that is cut off cannot match its manifest, whose hashes include the later changes.
-            if cut.is_none() && to_manifest_summary(rebuild.summary()?).digest() != step.summary_digest {
+            if cut.is_none() && to_manifest_summary(rebuilder.summary()?).digest() != step.summary_digest {
                 return Err(invalid_data(format!(
                     "group {}: the restored state differs from the one that was backed up",
                     group.name()
                 )));
             }
             if let Some(at_ms) = self.at_ms.filter(|_| index == 0) {
-                chain.ensure_no_later_stamp(at_ms, rebuild.machine().hlc().wall_ms()).map_err(io::Error::other)?;
+                chain.ensure_no_later_stamp(at_ms, rebuilder.machine().hlc().wall_ms()).map_err(io::Error::other)?;
             }
             resume_point = ResumePoint { link_index: index + 1, ..ResumePoint::default() };
             // A link without rows needs no stored resume point: repeating it changes nothing.
             if step.segment.is_some() || bridged.is_some() {
-                rebuild.checkpoint(&encode(&resume_point))
+                rebuilder.checkpoint(&encode(&resume_point))
             } else {
                 Ok(())
             }
         })?;
-        Ok(rebuild)
+        Ok(rebuilder)
     }
 
     /// Reads a group's share of a link in which its partitions may be in other parts.
@@ -228,10 +232,10 @@ mod tests {
         let group = GroupId::new(0);
         let origin = Origin::new(RegionId::new(1), 1);
         let log_writer = AuditLogWriter::new(Arc::new(Cluster::parse(CLUSTER).unwrap()), "eu", group);
-        let mut rebuild = GroupRebuilder::new(group, origin, 4, Arc::clone(state_store), log_writer)?;
+        let mut rebuilder = GroupRebuilder::new(group, origin, 4, Arc::clone(state_store), log_writer)?;
         let resume_point =
-            rebuild.last_checkpoint()?.map(|resume_point| decode(&resume_point).unwrap()).unwrap_or_default();
-        let mut loader = SegmentLoader::new(&mut rebuild, true, resume_point, None);
+            rebuilder.last_checkpoint()?.map(|resume_point| decode(&resume_point).unwrap()).unwrap_or_default();
+        let mut loader = SegmentLoader::new(&mut rebuilder, true, resume_point, None);
         for key in keys {
             let mut batch = Batch::default();
             batch.put(CONFLICT, [*key], b"");
@@ -245,7 +249,7 @@ mod tests {
         link = '127.0.0.1:1'\napi = '127.0.0.1:2'\nmetrics = '127.0.0.1:3'";
 
     #[test]
-    fn restore_resumes_only_with_identical_rows() {
+    fn interrupted_restore_resumes_only_with_identical_rows() {
         for (first, resumes) in
             [("ab", true), ("abc", true), ("x", false), ("ax", false), ("xb", false), ("abcde", false)]
         {

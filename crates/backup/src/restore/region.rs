@@ -128,7 +128,7 @@ pub fn rebuild(
     let now_ms = target.now_ms;
     let full_ms = chain.links[0].timestamp_ms;
     let backups = (region, full_ms);
-    let beginning = TimelineParams {
+    let timeline_params = TimelineParams {
         restore,
         latest: &latest.control,
         backups,
@@ -139,7 +139,7 @@ pub fn rebuild(
         now_ms,
         defect: source.defect,
     };
-    let new_control = timeline::start(&state_store, cluster, &beginning)?;
+    let new_control = timeline::start(&state_store, cluster, &timeline_params)?;
     for group in new_control.topology.group_ids() {
         let state_store = target.engine.state_store(&part_name(group), &KEYSPACES)?;
         drop(source.restore_group((chain, &restored_control), (group, None), Arc::clone(&state_store), progress)?);

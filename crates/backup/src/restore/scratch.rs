@@ -44,7 +44,7 @@ const PAGE_RECORDS: u32 = 1_000;
 
 struct TemporaryStorage {
     engine: RocksEngine,
-    files: FileCipher,
+    cipher: FileCipher,
     // Declared last, so that the folder is removed after everything is closed.
     folder: TempDir,
 }
@@ -56,10 +56,10 @@ impl TemporaryStorage {
             .with_context(|| format!("the scratch folder {} must exist and be writable", parent_folder.display()))?;
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let (_, key) = KeyFile::create(folder.path(), &RootKey::new(Secret::generate(&SystemEntropy)), &entropy)?;
-        let files = FileCipher::encrypted(key);
+        let cipher = FileCipher::encrypted(key);
         let engine =
-            RocksEngine::open(folder.path(), RocksOptions { cipher: files.clone(), ..RocksOptions::default() })?;
-        Ok(Self { engine, files, folder })
+            RocksEngine::open(folder.path(), RocksOptions { cipher: cipher.clone(), ..RocksOptions::default() })?;
+        Ok(Self { engine, cipher, folder })
     }
 }
 
@@ -73,7 +73,7 @@ pub fn test_restore(
     progress: ProgressFn<'_>,
 ) -> anyhow::Result<RestoreReport> {
     let temporary = TemporaryStorage::new(parent_folder)?;
-    let archive = Some(Arc::new(LocalArchive::open_with(&temporary.folder.path().join("archive"), &temporary.files)?));
+    let archive = Some(Arc::new(LocalArchive::open_with(&temporary.folder.path().join("archive"), &temporary.cipher)?));
     let target = RestoreTarget {
         engine: &temporary.engine,
         archive,
@@ -127,7 +127,7 @@ pub struct RestoredTenant {
     control: ControlState,
     /// The control plane of the last backup, for its erasures and retention periods.
     latest: ControlState,
-    rebuild: GroupRebuilder,
+    rebuilder: GroupRebuilder,
     recipients: Option<RecipientsTag>,
     _temporary: TemporaryStorage,
 }
@@ -167,7 +167,7 @@ impl RestoredTenant {
         let tenant = find_tenant(source, &restored_control, tenant)?;
         let group = chain.group_of(restored_control.cluster.partition(tenant.id), restored_control.cluster.groups);
         let state_store = temporary.engine.state_store(&part_name(group), &KEYSPACES)?;
-        let rebuild =
+        let rebuilder =
             source.restore_group((&chain, &restored_control), (group, Some(tenant.id)), state_store, progress)?;
         let tables = tenant.tables.iter().map(|table| (tenant.id, table.id)).collect();
         let locks = source.later_locks(&chain, &restored_control, tables, &temporary.engine)?;
@@ -181,7 +181,7 @@ impl RestoredTenant {
             locks,
             latest,
             control: restored_control.control,
-            rebuild,
+            rebuilder,
             recipients,
             _temporary: temporary,
         })
@@ -241,7 +241,7 @@ impl RestoredTenant {
 
     fn record(&self, table: model::TableId, id: Id) -> anyhow::Result<Record> {
         let mut result =
-            self.rebuild.machine().read_local(self.tenant.id, table, &RecordSelection::Key(id.to_string()))?;
+            self.rebuilder.machine().read_local(self.tenant.id, table, &RecordSelection::Key(id.to_string()))?;
         Ok(result.records.pop().with_context(|| format!("the backups lack the row {id}"))?.1)
     }
 
@@ -276,7 +276,7 @@ impl RestoredTenant {
         after: Option<String>,
     ) -> anyhow::Result<(Vec<(String, Record)>, Option<String>)> {
         let select = RecordSelection::Range { from: String::new(), to: None, after, limit: PAGE_RECORDS };
-        let result = self.rebuild.machine().read_local(self.tenant.id, table.id, &select)?;
+        let result = self.rebuilder.machine().read_local(self.tenant.id, table.id, &select)?;
         // Fields whose type or merge rule was changed have their values under other ids, or in the old type.
         let details = self.control.details(self.tenant.id, table.id).unwrap_or_default();
         let records = result

@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn longer_forked_log_is_no_continuation() {
+    fn forked_audit_log_fails_prefix_check_even_if_longer() {
         let backed_up = audit_log(300, 290).1;
         let has_prefix = |size, fork| has_audit_prefix(&*audit_log(size, fork).0, &backed_up).unwrap();
         assert_eq!([has_prefix(300, 290), has_prefix(700, 290)], [Some(true); 2]);

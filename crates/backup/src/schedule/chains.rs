@@ -56,7 +56,7 @@ mod tests {
     use crate::catalog::tests::{catalog_with_backups, signing_key};
 
     #[test]
-    fn time_during_full_backup_needs_intact_predecessor() {
+    fn listed_restorable_time_depends_on_intact_previous_chain() {
         let folder = tempfile::tempdir().unwrap();
         let catalog = catalog_with_backups(folder.path(), 4, &[1, 4]);
         let restorable = || list(&catalog).unwrap().iter().map(|chain| chain.restorable_ms).collect::<Vec<_>>();
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn chain_without_full_backup_is_broken() {
+    fn chain_without_full_backup_is_listed_as_broken() {
         let folder = tempfile::tempdir().unwrap();
         let catalog = catalog_with_backups(folder.path(), 7, &[1, 4, 7]);
         catalog.store.remove(&[catalog.manifest_name(4)]).unwrap();

@@ -400,7 +400,7 @@ impl<'a> BlobCopier<'a> {
     /// Returns whether the row of a blob is known to be gone or its loss accepted, so that its bytes will never come.
     async fn is_purged(&self, name: BlobName) -> bool {
         let Some(rows) = BucketRows::for_tenant_id(self.node, name.tenant, name.bucket) else { return false };
-        self.node.control().is_file_abandoned(name.tenant, name.id.0)
+        self.node.control().is_file_loss_accepted(name.tenant, name.id.0)
             || if name.is_archive() { self.is_replaced(name) } else { matches!(rows.get(name.id).await, Ok(None)) }
     }
 
@@ -435,7 +435,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn move_waits_only_for_its_own_backup() {
+    fn tenant_move_does_not_wait_for_blobs_of_later_backups() {
         let full = |number| ChainSpan { full: number, last: number };
         let state = CopierState { chain: full(9), last_copied: 9, compared: full(8), ..CopierState::default() };
         assert_eq!([7, 8, 9].map(|number| state.has_attempted_all(full(number))), [true, true, false]);

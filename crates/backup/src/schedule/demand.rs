@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn demand_waits_for_backup_started_after_it() {
+    fn backup_request_is_satisfied_only_by_backup_started_later() {
         let table = DemandTable::default();
         let task = Notify::new();
         let demands = DemandGuard::new(&table);

@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn destination_checks_site_environment_and_lock() {
+    fn backup_destination_check_flags_unsafe_site_environment_and_lock() {
         let bucket = |endpoint: &str| format!("bucket = {{ endpoint = '{endpoint}', credentials = 'file' }}\n");
         let good =
             parse_destination(&(bucket("https://s3.example") + "site = 'bern'\nenvironment = 'production'")).unwrap();

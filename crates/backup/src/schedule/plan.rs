@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn strictest_tenant_sets_interval() {
+    fn strictest_tenant_rpo_determines_backup_interval() {
         let built_in = RecoveryObjectives::new(None, None);
         assert_eq!(interval_seconds(&built_in, &[]), 3_600);
         assert_eq!(interval_seconds(&built_in, &[3, 3]), 1_800);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn applied_analysis_wins_unless_file_is_stricter() {
+    fn backup_interval_follows_applied_analysis_unless_file_is_stricter() {
         let applied = |rpo: &str, is_binding| {
             let bia = Bia::parse(&BUILT_IN_BIA.replace("rpo = \"1 h\"", &format!("rpo = \"{rpo}\""))).unwrap();
             Some(Arc::new(AppliedAnalysis { bia, is_binding }))

@@ -341,14 +341,14 @@ impl BackupWriter {
 
 /// Returns the partitions that are not in their initial group. Fails unless exactly one group serves each partition,
 /// which is not so if the snapshots were taken during a move.
-fn moved_partitions(shape: Partitioning, summaries: &GroupSummaries) -> io::Result<BTreeMap<u16, u16>> {
+fn moved_partitions(partitioning: Partitioning, summaries: &GroupSummaries) -> io::Result<BTreeMap<u16, u16>> {
     let mut moved = BTreeMap::new();
-    for partition in (0..shape.partitions).map(PartitionId::new) {
+    for partition in (0..partitioning.partitions).map(PartitionId::new) {
         let mut owners = summaries.iter().filter(|(_, (_, owned))| owned.contains(&partition));
         let (Some((group, _)), None) = (owners.next(), owners.next()) else {
             return Err(retry_later(format!("partition {} is moving to another group", partition.get())));
         };
-        if *group != partition.group(shape.groups) {
+        if *group != partition.group(partitioning.groups) {
             moved.insert(partition.get(), group.get());
         }
     }
@@ -360,7 +360,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_partition_needs_exactly_one_owner() {
+    fn backup_is_delayed_unless_each_partition_has_one_owner() {
         let check = |first: &[u16], second: &[u16]| {
             let summary =
                 |owned: &[u16]| (GroupSummary::default(), owned.iter().copied().map(PartitionId::new).collect());

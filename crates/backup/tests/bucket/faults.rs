@@ -32,7 +32,7 @@ fn request_errors(store: &BucketStore) -> [io::Error; 6] {
 }
 
 #[test]
-fn errors_name_wrong_key_and_missing_bucket() {
+fn s3_errors_explain_wrong_credentials_and_missing_bucket() {
     let (_, proxy) = create_bucket("wrong", None);
     let key = credentials_text(&SERVER.key);
     let keys = [&SERVER.key.secret_key, &SERVER.key.key_id].map(|part| key.replace(part, "wrong"));
@@ -47,7 +47,7 @@ fn errors_name_wrong_key_and_missing_bucket() {
 }
 
 #[test]
-fn permanent_errors_include_advice() {
+fn permanent_s3_errors_include_advice_for_operator() {
     let (store, proxy) = create_bucket("refusing", None);
     for (fault, kind, expected_text) in [
         (Refuse(507, "XMinioStorageFull"), ErrorKind::StorageFull, "the bucket is full: make room"),
@@ -70,7 +70,7 @@ fn permanent_errors_include_advice() {
 }
 
 #[test]
-fn silent_server_is_timeout_not_damage() {
+fn unresponsive_s3_server_is_reported_as_timeout() {
     let (store, proxy) = create_bucket("silent", None);
     let error = proxy.with_permanent_fault(("GET", ""), LoseResponse, || read(&store, "file")).unwrap_err();
     assert_error(&error, ErrorKind::TimedOut, "the bucket does not answer");
@@ -88,7 +88,7 @@ fn small_upload_survives_transient_faults_without_duplicates() {
 }
 
 #[test]
-fn checksums_are_dropped_if_server_rejects_them() {
+fn uploads_omit_checksums_once_server_rejects_them() {
     let (store, proxy) = create_bucket("plain", None);
     let unknown = Refuse(400, "Unsupported header x-amz-sdk-checksum-algorithm");
     proxy
@@ -128,7 +128,7 @@ fn multipart_upload_survives_transient_faults() {
 }
 
 #[test]
-fn listings_locks_and_removals_survive_transient_faults() {
+fn s3_list_lock_and_delete_requests_survive_transient_faults() {
     let (store, proxy) = create_bucket("passing-other", COMPLIANCE);
     write(&store, "c/eu/1", b"x").unwrap();
     for fault in [TRANSIENT_FAULTS[0], LoseResponse, TruncateResponse] {

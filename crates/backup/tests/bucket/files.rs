@@ -10,7 +10,7 @@ use backup::store::{ListPage, ObjectLock};
 use std::io::{ErrorKind, Write as _};
 
 #[test]
-fn files_are_locked_and_never_overwritten() {
+fn uploaded_backup_files_are_locked_and_never_overwritten() {
     let (store, proxy) = create_bucket("locked", COMPLIANCE);
     let large = random_bytes(LARGE_BYTES);
     for (name, content) in [("c/eu/small", &large[..5]), ("c/eu/large", &large[..])] {
@@ -30,7 +30,7 @@ fn files_are_locked_and_never_overwritten() {
 }
 
 #[test]
-fn dropped_upload_leaves_nothing() {
+fn abandoned_multipart_upload_leaves_nothing_in_bucket() {
     let (store, _) = create_bucket("given-up", None);
     let mut upload = store.create("c/eu/1").unwrap();
     upload.write_all(&random_bytes(LARGE_BYTES)).unwrap();
@@ -40,7 +40,7 @@ fn dropped_upload_leaves_nothing() {
 }
 
 #[test]
-fn listing_needs_one_request_per_page() {
+fn bucket_listing_needs_one_request_per_page() {
     let (store, proxy) = create_bucket("listed", None);
     assert_eq!(store.list("c/eu", "").unwrap(), ListPage::default());
     let names: Vec<String> = (0..2 * PAGE_SIZE + 2).map(|number| format!("c/eu/{number:02}")).collect();
@@ -58,7 +58,7 @@ fn listing_needs_one_request_per_page() {
 }
 
 #[test]
-fn removal_batches_thousand_files_per_request() {
+fn bucket_store_deletes_thousand_files_per_request() {
     let (store, proxy) = create_bucket("removed", None);
     let names: Vec<String> = (0..=2_001).map(|number| format!("c/eu/{number:04}")).collect();
     for number in [0, 999, 1_000, 2_000, 2_001] {
@@ -85,7 +85,7 @@ fn default_object_lock_is_reported() {
 }
 
 #[test]
-fn credentials_tolerate_formatting_and_select_profile() {
+fn bucket_store_uses_selected_profile_of_credentials_file() {
     let (store, proxy) = create_bucket("profiles", None);
     write(&store, "file", b"x").unwrap();
     let user = credentials_text(&SERVER.key);

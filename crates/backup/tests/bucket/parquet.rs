@@ -12,7 +12,7 @@ use serde_json::json;
 use std::sync::Arc;
 
 #[tokio::test]
-async fn sink_uploads_to_locked_bucket_with_session_token() {
+async fn parquet_sink_writes_to_locked_bucket_with_session_token() {
     SERVER.create_bucket("lake", COMPLIANCE);
     let proxy = Proxy::start();
     let key = SERVER.temporary_key("lake");

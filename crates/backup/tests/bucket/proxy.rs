@@ -121,7 +121,7 @@ fn validate_like_amazon(request: &HttpMessage) -> Option<Fault> {
 }
 
 #[test]
-fn proxy_enforces_amazon_checks_that_moto_skips() {
+fn s3_test_proxy_rejects_unsigned_headers_and_wrong_digests() {
     let proxy = Proxy::start();
     SERVER.create_bucket("planted", None);
     let put = |headers: &[(&str, &str)]| SERVER.sign("s3", "PUT /planted/file", headers, b"x");

@@ -64,7 +64,7 @@ fn manifests_behind_delete_markers_are_found() {
 }
 
 #[test]
-fn lock_is_extended_but_never_shortened() {
+fn object_lock_is_extended_but_never_shortened() {
     let (store, proxy) = create_bucket("extended", COMPLIANCE);
     crate::write(&store, "c/file", b"x").unwrap();
     let lock = store.default_lock().unwrap().unwrap();

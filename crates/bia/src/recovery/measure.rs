@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn outage_ends_with_last_slow_response() {
+    fn measured_outage_ends_with_last_slow_response() {
         let recovery = measure(&write_history(5_000..6_200, 15_000));
         assert_eq!(recovery.rto_first_ms, Some(1_205));
         assert_eq!(recovery.rto_slo_ms, Some(1_205));
@@ -232,13 +232,13 @@ mod tests {
     }
 
     #[test]
-    fn late_recovery_has_no_slo_rto() {
+    fn recovery_time_is_unknown_if_service_recovers_too_late() {
         assert_eq!(measure(&write_history(5_000..11_000, 15_000)).rto_slo_ms, None);
         assert_eq!(measure(&write_history(5_000..99_000, 15_000)).rto_first_ms, Some(94_005));
     }
 
     #[test]
-    fn baseline_excludes_operations_delayed_by_fault() {
+    fn latency_baseline_excludes_operations_delayed_by_fault() {
         let recovery = measure(&write_history(4_900..9_000, 15_000));
         assert_eq!((recovery.slow_us, recovery.slow), (SLOW_FLOOR_US, 351));
     }
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_reports_write_count_and_window() {
+    fn data_loss_measurement_gives_write_count_and_time_window() {
         let first = create("a", 2_000_000, OperationOutcome::Ok);
         let second = create("b", 3_000_000, OperationOutcome::Ok);
         assert_eq!(measure_loss(&[&first, &second], 3_500_000), DataLoss { writes: 2, window_ms: 1_500 });

@@ -106,33 +106,33 @@ mod tests {
     }
 
     #[test]
-    fn quick_recovery_ends_phase_as_planned() {
+    fn drill_phase_ends_as_planned_after_quick_recovery() {
         assert_eq!(run_phase(5_000..6_000, 800, 15_000), (13_500, RecoveryVerdict::Met));
     }
 
     #[test]
-    fn late_recovery_within_target_extends_phase() {
+    fn drill_phase_is_extended_for_late_recovery_within_target() {
         assert_eq!(run_phase(6_000..9_500, 800, 15_000), (15_500, RecoveryVerdict::Met));
     }
 
     #[test]
-    fn pending_operations_extend_phase() {
+    fn drill_phase_is_extended_while_operations_are_pending() {
         assert_eq!(run_phase(12_000..12_010, 9_000, 15_000), (18_500, RecoveryVerdict::Met));
     }
 
     #[test]
-    fn phase_ends_once_target_is_breached() {
+    fn drill_phase_ends_once_recovery_target_is_missed() {
         assert_eq!(run_phase(6_000..9_500, 800, 2_000), (13_500, RecoveryVerdict::Breached));
         assert_eq!(run_phase(6_000..99_000, 800, 15_000), (21_000, RecoveryVerdict::Breached));
     }
 
     #[test]
-    fn last_planned_operation_affects_verdict() {
+    fn drill_verdict_includes_operations_at_end_of_planned_phase() {
         assert_eq!(run_phase(12_980..13_000, 800, 2_000), (13_500, RecoveryVerdict::Breached));
     }
 
     #[test]
-    fn overtime_is_capped_for_long_targets() {
+    fn drill_phase_extension_is_capped_for_long_recovery_targets() {
         assert_eq!(
             run_phase(6_000..99_000, 800, 3_600_000),
             (13_000 + OVERTIME_MAX_US / MS, RecoveryVerdict::Unproven)
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn operation_before_event_counts_in_first_second() {
+    fn slow_operation_started_just_before_fault_counts_towards_outage() {
         let window = MeasurementWindow {
             invoked_us: 10_500 * MS..19_000 * MS,
             ..MeasurementWindow::after_event(11_000 * MS, 0, 5_000 * MS)

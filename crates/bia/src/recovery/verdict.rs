@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn worst_verdict_wins() {
+    fn combining_recovery_verdicts_returns_the_worst() {
         assert_eq!(worst_verdict([RecoveryVerdict::Met, RecoveryVerdict::Met]), RecoveryVerdict::Met);
         assert_eq!(worst_verdict([RecoveryVerdict::Unproven, RecoveryVerdict::Breached]), RecoveryVerdict::Breached);
         assert_eq!(worst_verdict([RecoveryVerdict::Met, RecoveryVerdict::Unproven]), RecoveryVerdict::Unproven);

@@ -20,7 +20,7 @@ impl Clock for FixedClock {
     }
 }
 
-fn name(slot: u8, fill_byte: u8) -> BlobName {
+fn blob_name(slot: u8, fill_byte: u8) -> BlobName {
     let mut id = Id([fill_byte; 16]);
     id.0[0] = slot;
     BlobName { id, tenant: TenantId::new(7), bucket: TableId::new(3) }
@@ -41,11 +41,11 @@ fn is_storage_full<T>(result: io::Result<T>) -> bool {
 }
 
 fn check_store_contract(files: &dyn Files) {
-    let first = name(9, 1);
-    let second = name(9, 2);
+    let first = blob_name(9, 1);
+    let second = blob_name(9, 2);
     let large = vec![5; 5 << 20];
     put(files, second, &large, true);
-    put(files, name(10, 1), b"another slot", true);
+    put(files, blob_name(10, 1), b"another slot", true);
     let mut file = files.create(first, Some(5)).unwrap();
     file.write(b"first").unwrap();
     assert_eq!((get(files, first), files.list(9).unwrap().len()), (None, 1));
@@ -75,7 +75,7 @@ fn check_store_contract(files: &dyn Files) {
 }
 
 #[test]
-fn disk_keeps_reserve_and_removes_temp_files() {
+fn disk_store_respects_reserve_and_removes_temp_files() {
     let data = tempfile::tempdir().unwrap();
     let folder = data.path().join("recordings");
     let temp_file_count = || std::fs::read_dir(folder.join("incoming")).unwrap().count();
@@ -83,66 +83,66 @@ fn disk_keeps_reserve_and_removes_temp_files() {
     check_store_contract(&disk);
     assert_eq!(temp_file_count(), 0);
     std::fs::remove_dir_all(folder.join("09")).unwrap();
-    put(&disk, name(9, 1), b"kept", true);
-    std::mem::forget(disk.create(name(9, 2), None).unwrap());
+    put(&disk, blob_name(9, 1), b"kept", true);
+    std::mem::forget(disk.create(blob_name(9, 2), None).unwrap());
     assert_eq!(temp_file_count(), 1);
 
     let disk = DiskFiles::open(&folder, Some(u64::MAX)).unwrap();
     assert_eq!((temp_file_count(), disk.free_bytes().unwrap()), (0, 0));
-    assert_eq!(get(&disk, name(9, 1)).unwrap(), b"kept");
-    assert!(is_storage_full(disk.create(name(9, 2), None)));
+    assert_eq!(get(&disk, blob_name(9, 1)).unwrap(), b"kept");
+    assert!(is_storage_full(disk.create(blob_name(9, 2), None)));
 }
 
 #[test]
-fn memory_crash_keeps_only_synced_files() {
+fn memory_store_keeps_only_synced_files_after_crash() {
     check_store_contract(&MemoryFiles::new(Arc::new(FixedClock)));
     let memory = MemoryFiles::new(Arc::new(FixedClock));
-    put(&memory, name(1, 1), b"abc", true);
-    put(&memory, name(1, 2), b"unsynced", false);
+    put(&memory, blob_name(1, 1), b"abc", true);
+    put(&memory, blob_name(1, 2), b"unsynced", false);
     memory.set_free_bytes(4);
-    let mut uncommitted = memory.create(name(1, 3), None).unwrap();
+    let mut uncommitted = memory.create(blob_name(1, 3), None).unwrap();
     uncommitted.write(b"four").unwrap();
     assert!(is_storage_full(uncommitted.write(b"!")));
     memory.crash();
     assert!(uncommitted.commit(true).is_err());
-    memory.damage(name(1, 1));
-    assert_eq!((memory.contents(), memory.free_bytes().unwrap()), (vec![(name(1, 1), b"acc".to_vec())], 12));
+    memory.damage(blob_name(1, 1));
+    assert_eq!((memory.contents(), memory.free_bytes().unwrap()), (vec![(blob_name(1, 1), b"acc".to_vec())], 12));
 }
 
 #[test]
-fn drift_counts_only_external_changes() {
+fn counting_store_reports_only_external_changes_as_drift() {
     let memory = MemoryFiles::new(Arc::new(FixedClock));
-    put(&memory, name(1, 1), b"one", true);
+    put(&memory, blob_name(1, 1), b"one", true);
     let counted = CountingFiles::new(Arc::new(memory.clone()));
     assert_eq!(counted.take_drift().unwrap(), Drift::default());
-    put(&counted, name(1, 2), b"second", true);
-    counted.remove(name(1, 1)).unwrap();
+    put(&counted, blob_name(1, 2), b"second", true);
+    counted.remove(blob_name(1, 1)).unwrap();
     assert_eq!(counted.take_drift().unwrap(), Drift::default());
 
-    memory.remove(name(1, 2)).unwrap();
-    put(&counted, name(1, 3), b"a later one", true);
-    put(&memory, name(2, 1), b"back", true);
+    memory.remove(blob_name(1, 2)).unwrap();
+    put(&counted, blob_name(1, 3), b"a later one", true);
+    put(&memory, blob_name(2, 1), b"back", true);
     assert_eq!(counted.take_drift().unwrap(), Drift { lost_bytes: 6, gained_bytes: 4 });
     assert_eq!(counted.take_drift().unwrap(), Drift::default());
 }
 
 #[test]
-fn stub_reports_size_until_file_replaces_it() {
+fn blob_stub_has_original_size_and_can_be_replaced() {
     let folder = tempfile::tempdir().unwrap();
     let stores: [Arc<dyn Files>; 2] =
         [Arc::new(DiskFiles::open(folder.path(), Some(0)).unwrap()), Arc::new(MemoryFiles::new(Arc::new(FixedClock)))];
     for files in stores.map(CountingFiles::new) {
         let listed = || Vec::from_iter(files.list(1).unwrap().iter().map(|entry| (entry.size, entry.is_stub)));
-        put(&files, name(1, 1), b"bytes", true);
+        put(&files, blob_name(1, 1), b"bytes", true);
         assert_eq!(listed(), [(5, false)]);
-        files.put_stub(name(1, 1), 5).unwrap();
-        files.put_stub(name(1, 2), 5 << 30).unwrap();
+        files.put_stub(blob_name(1, 1), 5).unwrap();
+        files.put_stub(blob_name(1, 2), 5 << 30).unwrap();
         assert_eq!(listed(), [(5, true), (5 << 30, true)]);
-        let stub = files.open(name(1, 1)).unwrap().unwrap();
+        let stub = files.open(blob_name(1, 1)).unwrap().unwrap();
         assert!(stub.is_stub() && stub.size() == 5 && stub.read_at(0, 1).is_err());
-        put(&files, name(1, 1), b"bytes", true);
-        files.remove(name(1, 2)).unwrap();
-        assert_eq!((listed(), get(&files, name(1, 1)).unwrap()), (vec![(5, false)], b"bytes".to_vec()));
+        put(&files, blob_name(1, 1), b"bytes", true);
+        files.remove(blob_name(1, 2)).unwrap();
+        assert_eq!((listed(), get(&files, blob_name(1, 1)).unwrap()), (vec![(5, false)], b"bytes".to_vec()));
         assert_eq!(files.take_drift().unwrap(), Drift::default());
     }
 }

@@ -44,7 +44,7 @@ impl LogReviewArgs {
                 });
             }
             ensure!(self.finding.is_empty(), "a finding names an item of a printed review: give --sign its value");
-            let review = response.read()?;
+            let review = response.parse()?;
             eprintln!("{}", describe(&review));
             self.confirmation.require("Sign that all of this is in order?")?;
             value = sign_value(&review);
@@ -54,10 +54,10 @@ impl LogReviewArgs {
         let (review, _) = fetch_review(client, &path, Some(until_ms)).await?;
         let mut decisions = vec![LogDecision { fine: true, why: None }; review.items.len()];
         for finding in &self.finding {
-            let (number, why) = finding.split_once('=').unwrap_or((finding, ""));
+            let (number, reason) = finding.split_once('=').unwrap_or((finding, ""));
             let decision = number.parse::<usize>().ok().and_then(|number| decisions.get_mut(number.checked_sub(1)?));
             *decision.with_context(|| format!("there is no item {number}"))? =
-                LogDecision { fine: false, why: Some(why.into()) };
+                LogDecision { fine: false, why: Some(reason.into()) };
         }
         let signed = client.post(&path, &SignLogReview { until_ms, hash, decisions }).await?;
         remote.print(&signed, |signed: LogReview| format!("Reviewed until {}.", format_time(signed.until_ms)))
@@ -68,7 +68,7 @@ impl LogReviewArgs {
 pub async fn sign(client: &Client, log: &str, region: Option<&str>, confirmation: &Confirmation) -> Result<Response> {
     let client = &region_client(client, region).await?;
     let path = format!("/v1/access/logs/{}", encode(log));
-    let review: LogReview = fetch_signable(client, &path, None).await?.read()?;
+    let review: LogReview = fetch_signable(client, &path, None).await?.parse()?;
     eprintln!("{}", describe(&review));
     confirmation.require("Sign that all of this is in order?")?;
     let decisions = vec![LogDecision { fine: true, why: None }; review.items.len()];
@@ -108,7 +108,7 @@ fn sign_value(review: &LogReview) -> String {
 async fn fetch_review(client: &Client, path: &str, mut until_ms: Option<u64>) -> Result<(LogReview, Response)> {
     loop {
         let response = client.get(&with_query(path, [("until_ms", until_ms.map(|ms| ms.to_string()))])).await?;
-        let review: LogReview = response.read()?;
+        let review: LogReview = response.parse()?;
         let Some(percent) = review.read_percent else { return Ok((review, response)) };
         eprintln!("{percent}% of the period is read");
         until_ms = Some(review.until_ms);

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn policy_round_trips_through_toml() {
+    fn access_policy_round_trips_through_toml() {
         let policy = serde_json::json!({"version": 3, "needs": ["identity"],
             "roles": {"clerk": {"like": "agent", "actions": null}},
             "groups": {"support": {"owner": "olga", "roles": [{"role": "clerk", "tables": ["contacts:name"]}]}},
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_list_changed_settings_by_full_key() {
+    fn policy_diff_lists_changed_settings_by_full_key() {
         let current = serde_json::json!({"version": 3, "roles": {"clerk": {"actions": ["record.read"]}},
             "groups": {"support": {"owner": "olga", "roles": [{"role": "clerk", "tables": ["calls"]}]}}});
         let proposed = serde_json::json!({"version": 3, "roles": {"clerk": {"actions": null}},

@@ -72,12 +72,17 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 }
 
 /// Shows a proposal, and approves it.
-pub async fn approve(client: &Client, id: u64, why: Option<String>, confirmation: &Confirmation) -> Result<Response> {
+pub async fn approve(
+    client: &Client,
+    id: u64,
+    reason: Option<String>,
+    confirmation: &Confirmation,
+) -> Result<Response> {
     // The effects of a proposal never change, so the approval needs no hash of what was shown.
     let path = format!("{PATH}/{id}");
     eprintln!("{}", describe(client, &client.get(&path).await?).await?);
     confirmation.confirm(&format!("Approve proposal {id}?"))?;
-    client.post(&path, &ProposalDecision { approve: true, why }).await
+    client.post(&path, &ProposalDecision { approve: true, why: reason }).await
 }
 
 /// Returns the number of the proposal that a refused command has opened.
@@ -116,7 +121,7 @@ fn format_list(list: ProposalList) -> String {
 }
 
 async fn describe(client: &Client, response: &Response) -> Result<String> {
-    let ProposalView { id, tenant, author, effects, stage, decided_by, expires_ms, .. } = response.read()?;
+    let ProposalView { id, tenant, author, effects, stage, decided_by, expires_ms, .. } = response.parse()?;
     let mut lines = vec![format!("Proposal {id} by {author} in {tenant}"), format!("  stage    {stage}")];
     lines.extend(decided_by.map(|login| format!("  decided  by {login}")));
     lines.push(format!("  expires  {}", format_time(expires_ms)));

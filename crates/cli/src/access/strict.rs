@@ -172,7 +172,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn delegation_takes_whole_hours_within_one_year() {
+    fn delegation_duration_must_be_whole_hours_within_one_year() {
         for (text, hours) in [("8h", 8), ("120m", 2), ("1d 2h", 26), ("366d", 8_784)] {
             assert_eq!(parse_hours(text).unwrap(), hours, "{text}");
         }
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn description_shows_cluster_mode_and_delegations() {
+    fn strict_mode_description_shows_cluster_setting_and_delegations() {
         let mode: StrictView = crate::sample::from_partial(json!({"tenant": "acme", "strict": true, "set_up": true,
             "approvers": ["ann", "bob"], "values_delegated_until_ms": 3_600_000}));
         assert_eq!(

@@ -56,7 +56,7 @@ pub struct CredentialArgs {
 }
 
 impl CredentialArgs {
-    fn password(&self, remote: &Remote) -> Result<String> {
+    fn current_password(&self, remote: &Remote) -> Result<String> {
         self.secrets.given_or_prompt(remote.password.as_deref(), "Current password", "HOLDFAST_PASSWORD")
     }
 
@@ -100,7 +100,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 async fn change_password(remote: &Remote, given: Option<&str>, credentials: &CredentialArgs) -> Result<()> {
     let client = remote.session().await?;
     let me = client.me().await?;
-    let current = credentials.password(remote)?;
+    let current = credentials.current_password(remote)?;
     let new = new_password(&credentials.secrets, given)?;
     let totp = if me.must_change_password { credentials.given_code(remote) } else { credentials.code(remote, &me)? };
     let stored = if remote.token.is_none() && remote.login.is_none() { remote.resolve()?.2 } else { None };
@@ -163,7 +163,8 @@ async fn change_totp(remote: &Remote, credentials: &CredentialArgs) -> Result<()
     let client = remote.session().await?;
     let me = client.me().await?;
     // Accounts with single sign-on have no password.
-    let current = if me.user.password_expires_ms.is_some() { credentials.password(remote)? } else { String::new() };
+    let current =
+        if me.user.password_expires_ms.is_some() { credentials.current_password(remote)? } else { String::new() };
     let (response, _) =
         enrol(&client, &credentials.secrets, &me.user.login, current, || credentials.code(remote, &me)).await?;
     remote.print(&response, |codes: RecoveryCodes| {

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn table_option_limits_only_roles_with_tables() {
+    fn table_option_applies_only_to_table_scoped_roles() {
         let parsed = |names: &[&str]| parse(names.iter().map(ToString::to_string).collect(), &["calls".to_owned()]);
         assert_eq!(format_roles(&parsed(&["auditor", "soc", "agent"]).unwrap()), "auditor(calls), soc, agent(calls)");
         for names in [&["soc", "tenant-admin"][..], &[][..]] {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_must_share_one_tenant() {
+    fn table_options_naming_different_tenants_are_rejected() {
         let mut tables = ["acme/calls:who".to_owned(), "contacts".to_owned()];
         assert_eq!(take_tenant(None, &mut tables).unwrap().as_deref(), Some("acme"));
         assert_eq!(tables, ["calls:who", "contacts"]);

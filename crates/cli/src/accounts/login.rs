@@ -156,7 +156,7 @@ impl LoginArgs {
     async fn enrol(&self, client: &Client, login: &str, password: String) -> Result<String> {
         eprintln!("This account needs a second factor.");
         let (response, code) = account::enrol(client, &self.secrets, login, password, || Ok(None)).await?;
-        eprintln!("{}\n", account::format_recovery_codes(&response.read::<RecoveryCodes>()?));
+        eprintln!("{}\n", account::format_recovery_codes(&response.parse::<RecoveryCodes>()?));
         Ok(code)
     }
 }

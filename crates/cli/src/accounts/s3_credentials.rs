@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_quoted_for_shell() {
+    fn shell_quote_quotes_only_values_with_special_characters() {
         assert_eq!(shell_quote("https://127.0.0.1:7403"), "https://127.0.0.1:7403");
         assert_eq!(shell_quote("/srv/o'neil/$(a b)"), r"'/srv/o'\''neil/$(a b)'");
     }

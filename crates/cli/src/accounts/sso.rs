@@ -23,7 +23,7 @@ pub(super) async fn login(client: &Client, provider: &str, port: u16, totp: Opti
         provider: provider.to_owned(),
         redirect_uri: format!("http://{}/callback", listener.local_addr()?),
     };
-    let OidcOptions { url, state, ticket } = client.post("/v1/sessions/oidc/options", &start).await?.read()?;
+    let OidcOptions { url, state, ticket } = client.post("/v1/sessions/oidc/options", &start).await?.parse()?;
     eprintln!("Open this page in a browser on this machine:\n\n  {}\n", sanitise(&url));
     let wait_for_redirect = async {
         loop {
@@ -41,7 +41,7 @@ pub(super) async fn login(client: &Client, provider: &str, port: u16, totp: Opti
         bail!("the provider refused the login: {}", sanitise(reason.map_or("it gives no reason", String::as_str)));
     };
     let login = OidcLogin { ticket, code: code.clone(), iss: redirect.get("iss").cloned(), totp };
-    Ok(client.with_token(&client.post("/v1/sessions/oidc", &login).await?.read::<LoginResponse>()?.token))
+    Ok(client.with_token(&client.post("/v1/sessions/oidc", &login).await?.parse::<LoginResponse>()?.token))
 }
 
 /// Responds to a request of the browser, and returns its query parameters if their `state` matches this login.

@@ -34,9 +34,9 @@ pub(super) struct CurrentState {
     /// The sections that the caller may not read, each with a description of the role that may read it.
     pub unreadable: Vec<(&'static str, &'static str)>,
     pub users: Vec<UserView>,
-    pub kinds: Vec<&'static kinds::RegisterKind>,
+    pub register_kinds: Vec<&'static kinds::RegisterKind>,
     pub policy_version: u64,
-    pub escalation_tag: Option<String>,
+    pub escalation_etag: Option<String>,
 }
 
 impl CurrentState {
@@ -150,7 +150,7 @@ impl CurrentState {
             _ => {
                 if let Some(PolicyView { text, etag, .. }) = client.find(ESCALATION_PATH).await? {
                     self.spec.escalation = Some(toml::from_str(&text)?);
-                    self.escalation_tag = Some(format!("\"{}\"", show::to_text(&etag)));
+                    self.escalation_etag = Some(format!("\"{}\"", show::to_text(&etag)));
                 }
             }
         }
@@ -189,13 +189,13 @@ impl CurrentState {
     }
 
     async fn read_registers(&mut self, client: &Client, desired: Option<&TenantSpec>) -> Result<()> {
-        self.kinds = kinds::all_kinds().iter().collect();
+        self.register_kinds = kinds::all_kinds().iter().collect();
         // A file may ask for an exception. An export has none, because each is a decision about one cluster.
         let is_described = |name: &str| !HISTORY_REGISTERS.contains(&name) || name == "exception" && desired.is_some();
-        self.kinds.retain(|kind| is_described(&kind.name) && (self.is_operator || !kind.is_platform_only));
+        self.register_kinds.retain(|kind| is_described(&kind.name) && (self.is_operator || !kind.is_platform_only));
         let mut registers = BTreeMap::<String, BTreeMap<_, _>>::new();
         for kind in self
-            .kinds
+            .register_kinds
             .iter()
             .filter(|kind| desired.is_none_or(|file| items(&file.registers).any(|(name, _)| *name == kind.name)))
         {
@@ -204,11 +204,11 @@ impl CurrentState {
             {
                 let common = [("title", Some(title)), ("owner", owner), ("expires", expires_ms.map(show::format_time))];
                 let common = common.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-                let (others, fields): (BTreeMap<_, _>, BTreeMap<_, _>) = fields
+                let (reserved_fields, fields): (BTreeMap<_, _>, BTreeMap<_, _>) = fields
                     .into_iter()
                     .partition(|(name, _)| ["title", "owner", "expires", "fields"].contains(&name.as_str()));
                 let mut entry: toml::Table = common.chain(fields).map(|(name, value)| (name, value.into())).collect();
-                entry.extend((!others.is_empty()).then(|| ("fields".to_owned(), others.into())));
+                entry.extend((!reserved_fields.is_empty()).then(|| ("fields".to_owned(), reserved_fields.into())));
                 registers.entry(kind.name.clone()).or_default().insert(id, entry);
                 self.spec.sample = self.spec.sample.or(sample.then_some(true));
             }
@@ -222,7 +222,7 @@ async fn read_entries(client: &Client, kind: &str) -> Result<Vec<RegisterEntryVi
     let response = client
         .get_pages(&format!("/v1/registers/{kind}"), usize::MAX, |page: RegisterEntryList| page.next_page_token)
         .await?;
-    Ok(response.read::<RegisterEntryList>()?.entries)
+    Ok(response.parse::<RegisterEntryList>()?.entries)
 }
 
 fn table_spec(view: TableView) -> (String, TableSpec) {

@@ -83,7 +83,7 @@ impl ApplyFile {
             table
                 .fields
                 .iter_mut()
-                .try_for_each(normalise)
+                .try_for_each(normalise_field_rules)
                 .with_context(|| file.locate(&["tables", name, "fields"]))?;
         }
         file.desired.tables = tables;
@@ -122,7 +122,7 @@ impl ApplyFile {
 }
 
 /// Converts the values in a field's rules to the form in which the API returns them, so that they compare equal.
-fn normalise(field: &mut FieldSpec) -> Result<()> {
+fn normalise_field_rules(field: &mut FieldSpec) -> Result<()> {
     let mut spec = serde_json::json!(field);
     for (name, rule) in spec.as_object_mut().into_iter().flatten().filter(|(_, rule)| !rule.is_null()) {
         let values = match (name.as_str(), rule) {

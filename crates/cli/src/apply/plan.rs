@@ -30,7 +30,7 @@ pub(super) struct ApplyStep {
     pub lines: Vec<String>,
     pub request: PlanStep,
     /// A header with a precondition.
-    pub condition: Option<(&'static str, String)>,
+    pub precondition: Option<(&'static str, String)>,
 }
 
 #[derive(Default)]
@@ -47,7 +47,7 @@ struct Planner<'a> {
     desired: &'a TenantSpec,
     current: &'a CurrentState,
     /// The path of the tenant.
-    path: String,
+    tenant_path: String,
     allows_delete: bool,
     plan: ApplyPlan,
     /// The steps that remove something. They come last, when nothing refers to the removed item any more.
@@ -59,7 +59,8 @@ impl ApplyPlan {
         let desired = &file.desired;
         let plan = Self { creates_tenant: !current.exists, ..Self::default() };
         let path = format!("/v1/tenants/{}", encode(&desired.tenant));
-        let mut planner = Planner { file, desired, current, path, allows_delete, plan, removals: Vec::new() };
+        let mut planner =
+            Planner { file, desired, current, tenant_path: path, allows_delete, plan, removals: Vec::new() };
         super::check::check_references(file, current)?;
         planner.plan_tenant()?;
         planner.plan_people(false)?;
@@ -87,7 +88,12 @@ fn new_step(sign: char, keys: &[&str], (method, path): (&str, &str), body: &Valu
     let lines = [format!("{sign} {}", keys.join("."))]
         .into_iter()
         .chain(details.iter().map(|line| format!("    {}", &line[2..])));
-    ApplyStep { keys: keys.iter().map(ToString::to_string).collect(), lines: lines.collect(), request, condition: None }
+    ApplyStep {
+        keys: keys.iter().map(ToString::to_string).collect(),
+        lines: lines.collect(),
+        request,
+        precondition: None,
+    }
 }
 
 impl Planner<'_> {
@@ -190,7 +196,7 @@ impl Planner<'_> {
         }
         match changed_members(&json!({"quota": existing.quota}), &json!({"quota": limits})) {
             changes if self.current.is_operator || changes.is_empty() => {
-                self.patch(&["quota"], &self.path.clone(), changes)
+                self.patch(&["quota"], &self.tenant_path.clone(), changes)
             }
             _ => self.plan.notes.push(format!("The quota differs, and is left to {PLATFORM_ADMIN}.")),
         }
@@ -286,7 +292,9 @@ impl Planner<'_> {
     }
 
     fn plan_buckets(&mut self) {
-        let (Some(existing), path) = (&self.current.spec.buckets, format!("{}/buckets", self.path)) else { return };
+        let (Some(existing), path) = (&self.current.spec.buckets, format!("{}/buckets", self.tenant_path)) else {
+            return;
+        };
         for (name, bucket) in items(&self.desired.buckets) {
             match existing.get(name) {
                 Some(old) => self.patch(
@@ -304,7 +312,7 @@ impl Planner<'_> {
 
     fn plan_tables(&mut self) -> Result<()> {
         let (Some(desired), Some(existing), path) =
-            (&self.desired.tables, &self.current.spec.tables, format!("{}/tables", self.path))
+            (&self.desired.tables, &self.current.spec.tables, format!("{}/tables", self.tenant_path))
         else {
             return Ok(());
         };
@@ -313,7 +321,8 @@ impl Planner<'_> {
                 self.create(&["tables", name], ("POST", &path), &with_name(name, json!(table)));
                 continue;
             };
-            let table = &tables::with_kept_rules(old, table, |rule| self.may_remove(&format!("tables.{name}.{rule}")))?;
+            let table =
+                &tables::with_existing_rules(old, table, |rule| self.may_remove(&format!("tables.{name}.{rule}")))?;
             let [mut changes, mut removals] = tables::changes(old, table, self.allows_delete);
             let keys = ["tables", name];
             let path = format!("{path}/{name}");
@@ -397,9 +406,9 @@ impl Planner<'_> {
         let body = json!({"text": toml::to_string(desired)?});
         let versions = [json!(self.current.spec.escalation), json!(desired)];
         let condition =
-            self.current.escalation_tag.clone().map_or(("if-none-match", "*".into()), |tag| ("if-match", tag));
+            self.current.escalation_etag.clone().map_or(("if-none-match", "*".into()), |tag| ("if-match", tag));
         if let Some(step) = self.replace(&["escalation"], ("PUT", ESCALATION_PATH), &body, versions.each_ref()) {
-            step.condition = Some(condition);
+            step.precondition = Some(condition);
         }
         Ok(())
     }
@@ -433,8 +442,8 @@ impl Planner<'_> {
             (EARLY_REGISTERS.iter().chain(&LATE_REGISTERS).position(|existing| existing == kind), *kind != "site")
         });
         for (kind, entries) in kinds {
-            let names = || show::comma_list(self.current.kinds.iter().map(|other| &other.name));
-            let schema = self.current.kinds.iter().find(|other| other.name == *kind);
+            let names = || show::comma_list(self.current.register_kinds.iter().map(|other| &other.name));
+            let schema = self.current.register_kinds.iter().find(|other| other.name == *kind);
             let schema = schema.with_context(|| {
                 format!("{}: a file describes these registers: {}", self.file.locate(&["registers", kind]), names())
             })?;

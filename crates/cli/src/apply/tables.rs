@@ -74,7 +74,7 @@ pub(super) fn possible_rename<'a>(current: &'a TableSpec, desired: &'a TableSpec
 }
 
 /// Returns the desired table plus the current field rules that it omits, except those that `may_remove` accepts.
-pub(super) fn with_kept_rules(
+pub(super) fn with_existing_rules(
     current: &TableSpec,
     desired: &TableSpec,
     mut may_remove: impl FnMut(&str) -> bool,

@@ -87,10 +87,10 @@ pub async fn run(command: &Command) -> Result<()> {
         Command::Status { explain, remote } => status(remote, *explain).await,
         Command::Create { full, remote } => create(remote, *full).await,
         Command::List { backups, json } => block_in_place(|| list(&backups.open_catalog()?, *json)),
-        Command::Verify { backups, decryption: opening } => block_in_place(|| verify(backups, opening)),
-        Command::Describe { backups, decryption: opening } => block_in_place(|| describe(backups, opening)),
-        Command::Test { backups, decryption: opening, every, site } => {
-            zone::run(backups, opening, site.as_deref(), *every).await
+        Command::Verify { backups, decryption } => block_in_place(|| verify(backups, decryption)),
+        Command::Describe { backups, decryption } => block_in_place(|| describe(backups, decryption)),
+        Command::Test { backups, decryption, every, site } => {
+            zone::run(backups, decryption, site.as_deref(), *every).await
         }
     }
 }
@@ -100,7 +100,7 @@ async fn status(remote: &Remote, explain: bool) -> Result<()> {
     if remote.json {
         return remote.print(&response, |()| String::new());
     }
-    let status: backup::types::Backups = response.read()?;
+    let status: backup::types::Backups = response.parse()?;
     let region = status.region;
     let interval = span(status.every_seconds * 1_000);
     let destination = status.to.with_context(|| {
@@ -154,7 +154,7 @@ fn recording_warnings(RecordingBackups { missing, purged, failed, .. }: &Recordi
 async fn create(remote: &Remote, is_full: bool) -> Result<()> {
     let client = remote.connect().await?;
     let before: backup::types::Backups =
-        client.post_empty(if is_full { "/v1/backups?full=true" } else { "/v1/backups" }).await?.read()?;
+        client.post_empty(if is_full { "/v1/backups?full=true" } else { "/v1/backups" }).await?.parse()?;
     // A backup that was already running lacks the last writes, so wait for one that covers the time of the request. If
     // the node does not report that time, any later backup counts. An existing backup that a wrong clock has dated
     // after the request never counts.
@@ -171,7 +171,7 @@ async fn create(remote: &Remote, is_full: bool) -> Result<()> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let mut response = client.get("/v1/backups").await?;
-            let status: backup::types::Backups = response.read()?;
+            let status: backup::types::Backups = response.parse()?;
             // An unchanged `failed_ms` is a failure from before the request, which is ignored.
             if let Some(reason) = status.failed.filter(|_| status.failed_ms != before.failed_ms) {
                 bail!("the backup failed, and will be retried: {reason}");

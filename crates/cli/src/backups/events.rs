@@ -86,6 +86,6 @@ async fn upload(client: &Client, file: &LostEventFile, bytes: Vec<u8>) -> Result
     let path = format!("{PATH}/{}/content", file.id);
     let response =
         client.send(Method::PUT, &path, |request| request.body("application/octet-stream", bytes).within(timeout));
-    let progress: RestoreProgress = response.await?.read()?;
+    let progress: RestoreProgress = response.await?.parse()?;
     (progress.state == RestoreState::Restored).then_some(()).context("too few nodes have stored it")
 }

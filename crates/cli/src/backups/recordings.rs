@@ -132,12 +132,12 @@ impl RecordingRestore<'_> {
             );
         }
         Ok(limits.lifecycle.is_empty()
-            || self.set_rules(&format!("{path}/{}", self.target_bucket()), limits.lifecycle).await)
+            || self.set_lifecycle_rules(&format!("{path}/{}", self.target_bucket()), limits.lifecycle).await)
     }
 
     /// Sets the lifecycle rules, and returns whether that worked. A bucket of another name gets them disabled, because
     /// they could purge the recordings that it is meant to rescue.
-    async fn set_rules(&self, path: &str, rules: Vec<LifecycleRule>) -> bool {
+    async fn set_lifecycle_rules(&self, path: &str, rules: Vec<LifecycleRule>) -> bool {
         let name = self.target_bucket();
         let is_other_bucket = self.target_bucket() != self.bucket.name;
         let rule = |rule: LifecycleRule| BucketRule { disabled: is_other_bucket || !rule.is_enabled, ..rule.into() };
@@ -168,7 +168,7 @@ impl RecordingRestore<'_> {
         let period_ms =
             self.scratch.latest_retention_ms(self.bucket).filter(|_| self.target_bucket() == self.bucket.name);
         let is_expired = |version: &Version| period_ms.is_some_and(|ms| version.uploaded_ms() + ms < now_ms());
-        let mut expired = 0;
+        let mut expired_count = 0;
         let mut counts = BTreeMap::<RestoreState, u64>::new();
         let mut after = None;
         loop {
@@ -193,7 +193,7 @@ impl RecordingRestore<'_> {
                     );
                 }
                 if state == RestoreState::Restored && !step.is_replaced && is_expired(&step.version) {
-                    expired += 1;
+                    expired_count += 1;
                     eprintln!("holdfast: {} is older than the retention period", sanitise(&step.version.name));
                 }
                 *counts.entry(state).or_default() += u64::from(!step.is_replaced);
@@ -217,9 +217,9 @@ impl RecordingRestore<'_> {
         let tenant = &self.scratch.tenant.name;
         let restored = count(RestoreState::Restored);
         println!("{tenant}/{}: {restored} versions restored{}", self.target_bucket(), others.collect::<String>());
-        if expired > 0 {
+        if expired_count > 0 {
             eprintln!(
-                "holdfast: warning: {expired} of them are purged again within an hour, unless they are locked or held, \
+                "holdfast: warning: {expired_count} of them are purged again within an hour, unless they are locked or held, \
                  or the period was lengthened after the last backup: lengthen it with `holdfast retention change` and run \
                  this again, or restore --into another bucket"
             );
@@ -229,7 +229,7 @@ impl RecordingRestore<'_> {
 
     async fn restore_version(&self, step: &RestoreStep, buffers: &Semaphore) -> Result<RestoreState> {
         let RestoreProgress { state, wanted } = self.send(step, encode_header(step)).await?;
-        let pieces = step.version.blob_parts();
+        let parts = step.version.blob_parts();
         if wanted.is_empty() {
             return Ok(state);
         }
@@ -238,9 +238,9 @@ impl RecordingRestore<'_> {
             Ok(RestoreState::Incomplete)
         };
         for position in wanted {
-            let piece = pieces.get(usize::from(position)).context("the live version has other parts")?;
-            let _permit = buffers.acquire_many(BUFFER_MIB_MAX.min((piece.size >> 20) as u32)).await?;
-            match block_in_place(|| self.read_part(step, position, piece.id)) {
+            let part = parts.get(usize::from(position)).context("the live version has other parts")?;
+            let _permit = buffers.acquire_many(BUFFER_MIB_MAX.min((part.size >> 20) as u32)).await?;
+            match block_in_place(|| self.read_part(step, position, part.id)) {
                 Ok(body) => self.send(step, body).await?,
                 // One damaged file must not stop the restore of the others.
                 Err(error) => return fail(format!("{error:#}")),
@@ -268,7 +268,7 @@ impl RecordingRestore<'_> {
         client
             .send(Method::PUT, &path, |request| request.body("application/octet-stream", body).within(timeout))
             .await?
-            .read()
+            .parse()
     }
 }
 

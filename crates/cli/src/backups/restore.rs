@@ -137,13 +137,13 @@ pub enum Command {
 
 pub async fn run(command: &Command) -> Result<()> {
     match command {
-        Command::Region { backups, decryption: opening, dry_run, trial } => {
-            block_in_place(|| restore_region(backups, opening, *dry_run, *trial))
+        Command::Region { backups, decryption, dry_run, trial } => {
+            block_in_place(|| restore_region(backups, decryption, *dry_run, *trial))
         }
-        Command::Handover { recipient, out, backups, decryption: opening } => {
-            block_in_place(|| hand_over(backups, opening, recipient, out))
+        Command::Handover { recipient, out, backups, decryption } => {
+            block_in_place(|| hand_over(backups, decryption, recipient, out))
         }
-        Command::Tables { tables, suffix, backups, decryption: opening, dry_run, with_expiry, renew, remote } => {
+        Command::Tables { tables, suffix, backups, decryption, dry_run, with_expiry, renew, remote } => {
             let (tenant, tables) = parse_table_names(tables)?;
             // Connected first, because a restore may take long.
             let client = match remote.connect().await {
@@ -154,20 +154,20 @@ pub async fn run(command: &Command) -> Result<()> {
                 }
                 Err(error) => return Err(error),
             };
-            let (_, scratch) = unpack_tenant(client.as_ref(), &tenant, backups, opening).await?;
+            let (_, scratch) = unpack_tenant(client.as_ref(), &tenant, backups, decryption).await?;
             tables::restore(client.as_ref(), &scratch, &tables, suffix, *dry_run, (*with_expiry, *renew)).await
         }
-        Command::Tenant { tenant, suffix, backups, decryption: opening, confirmation, remote } => {
+        Command::Tenant { tenant, suffix, backups, decryption, confirmation, remote } => {
             let client = remote.connect().await?.with_retries();
-            let (source, scratch) = unpack_tenant(Some(&client), tenant, backups, opening).await?;
+            let (source, scratch) = unpack_tenant(Some(&client), tenant, backups, decryption).await?;
             confirmation.require(&format!(
                 "Put the tables of {tenant} back to that moment? Later writes are then only in the replaced tables."
             ))?;
             tenant::restore(&client, &source, &scratch, suffix.clone()).await
         }
-        Command::Recordings { bucket: name, selection, backups, decryption: opening, remote } => {
+        Command::Recordings { bucket: name, selection, backups, decryption, remote } => {
             let client = &remote.connect().await?.with_retries();
-            let (source, scratch) = &unpack_tenant(Some(client), &name.tenant, backups, opening).await?;
+            let (source, scratch) = &unpack_tenant(Some(client), &name.tenant, backups, decryption).await?;
             let bucket = scratch
                 .tenant
                 .bucket(&name.bucket)
@@ -176,11 +176,11 @@ pub async fn run(command: &Command) -> Result<()> {
             anyhow::ensure!(is_complete, "some recordings were not restored");
             Ok(())
         }
-        Command::Events { backups, decryption: opening, remote } => {
+        Command::Events { backups, decryption, remote } => {
             let client = remote.connect().await?.with_retries();
-            let has_private_key = block_in_place(|| opening.check_key_location(backups))?;
+            let has_private_key = block_in_place(|| decryption.check_key_location(backups))?;
             anyhow::ensure!(!(has_private_key && is_strict(&client, "platform").await), "{STRICT_MODE_ERROR}");
-            events::restore(&client, &block_in_place(|| opening.open_source(backups))?).await
+            events::restore(&client, &block_in_place(|| decryption.open_source(backups))?).await
         }
     }
 }

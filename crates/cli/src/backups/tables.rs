@@ -76,11 +76,15 @@ pub(super) async fn restore(
     for table in select_tables(scratch, names)? {
         let job = TableRestore::new(client, scratch, table, suffix).await?;
         // A copy beside the live table also serves to inspect records that have expired.
-        jobs.push(TableRestore { keeps_expired: !with_expiry && job.name != table.name, renews_retention, ..job });
+        jobs.push(TableRestore {
+            keeps_expired: !with_expiry && job.target_name != table.name,
+            renews_retention,
+            ..job
+        });
     }
     for job in jobs {
         let count = job.copy_records(client.filter(|_| !dry_run)).await?;
-        let name = &job.name;
+        let name = &job.target_name;
         let source_name = &job.table.name;
         match client.filter(|_| !dry_run) {
             Some(client) => job
@@ -138,10 +142,10 @@ pub(super) struct TableRestore<'a> {
     scratch: &'a RestoredTenant,
     table: &'a Table,
     /// The name of the new table.
-    pub(super) name: String,
+    pub(super) target_name: String,
     erased: ErasureTimes,
     /// Whether an earlier attempt has created the new table.
-    exists: bool,
+    target_exists: bool,
     /// Whether the new table gets no `expires_at`, so that expired records stay.
     keeps_expired: bool,
     /// Whether the retention of its records begins again.
@@ -156,9 +160,11 @@ impl<'a> TableRestore<'a> {
         suffix: &str,
     ) -> Result<Self> {
         let mut job = Self::with_name(scratch, table, format!("{}{suffix}", table.name));
-        Table { name: job.name.clone(), ..table.clone() }.check().with_context(|| format!("--suffix: {}", job.name))?;
+        Table { name: job.target_name.clone(), ..table.clone() }
+            .check()
+            .with_context(|| format!("--suffix: {}", job.target_name))?;
         if let Some(client) = client {
-            (job.erased, job.exists) = (load_erasures(client, table).await?, job.can_resume(client).await?);
+            (job.erased, job.target_exists) = (load_erasures(client, table).await?, job.can_resume(client).await?);
         }
         Ok(job)
     }
@@ -167,9 +173,9 @@ impl<'a> TableRestore<'a> {
         Self {
             scratch,
             table,
-            name,
+            target_name: name,
             erased: ErasureTimes::new(),
-            exists: false,
+            target_exists: false,
             keeps_expired: false,
             renews_retention: false,
         }
@@ -185,10 +191,11 @@ impl<'a> TableRestore<'a> {
 
     /// Returns whether an earlier attempt has created the new table. Any other table of that name is an error.
     async fn can_resume(&self, client: &Client) -> Result<bool> {
-        let Some(existing) = client.find::<TableView>(&self.path(&format!("tables/{}", self.name))).await? else {
+        let Some(existing) = client.find::<TableView>(&self.path(&format!("tables/{}", self.target_name))).await?
+        else {
             return Ok(false);
         };
-        let name = format!("{}/{}", self.scratch.tenant.name, self.name);
+        let name = format!("{}/{}", self.scratch.tenant.name, self.target_name);
         let source = existing.restored_from;
         match source
             .filter(|source| source.table == self.table.id.get())
@@ -217,14 +224,14 @@ impl<'a> TableRestore<'a> {
     /// Creates the table without constraints, which stored records need not meet, and writes the records. Returns their
     /// number. Without a client it only counts them.
     pub(super) async fn copy_records(&self, client: Option<&Client>) -> Result<usize> {
-        if let Some(client) = client.filter(|_| !self.exists) {
+        if let Some(client) = client.filter(|_| !self.target_exists) {
             let field = |field: &model::Field| FieldSpec {
                 name: field.name.clone(),
                 kind: field.kind,
                 merge: field.merge,
                 ..Default::default()
             };
-            let name = self.name.clone();
+            let name = self.target_name.clone();
             let fields = self.table.fields.iter().map(field).collect();
             let (indexes, unique_indexes, strong, history_days, combine_reads, expires_at) = Default::default();
             let restored_from = Some(self.source());
@@ -257,7 +264,7 @@ impl<'a> TableRestore<'a> {
         loop {
             let (mut records, next) = block_in_place(|| self.scratch.records(self.table, after))?;
             let erased: Vec<_> = records.extract_if(.., |(key, record)| self.is_erased(key, record)).collect();
-            if let Some(client) = client.filter(|_| self.exists) {
+            if let Some(client) = client.filter(|_| self.target_exists) {
                 self.erase(client, erased.into_iter().map(|(key, _)| key).collect()).await?;
             }
             expired += records.iter().filter(|(_, record)| is_expired(record)).count();
@@ -298,13 +305,13 @@ impl<'a> TableRestore<'a> {
     async fn erase(&self, client: &Client, keys: Vec<String>) -> Result<()> {
         let mut records = Vec::new();
         for key in keys {
-            let path = self.path(&format!("tables/{}/records/{}", self.name, holdfast_client::encode(&key)));
+            let path = self.path(&format!("tables/{}/records/{}", self.target_name, holdfast_client::encode(&key)));
             records.extend(client.find::<Value>(&path).await?.map(|_| key));
         }
         if !records.is_empty() {
-            let result = client.post(&self.path("erasures"), &json!({"records": {&self.name: records}})).await;
+            let result = client.post(&self.path("erasures"), &json!({"records": {&self.target_name: records}})).await;
             result.with_context(|| {
-                format!("{} has records that were erased from {} since", self.name, self.table.name)
+                format!("{} has records that were erased from {} since", self.target_name, self.table.name)
             })?;
         }
         Ok(())
@@ -329,8 +336,8 @@ impl<'a> TableRestore<'a> {
         }
         let operation = |(index, (size_bytes, fields))| {
             let mut operation = match index {
-                0 => json!({"op": "put", "table": self.name, "key": key, "fields": fields, "overwrite": true}),
-                _ => json!({"op": "patch", "table": self.name, "key": key, "set": fields}),
+                0 => json!({"op": "put", "table": self.target_name, "key": key, "fields": fields, "overwrite": true}),
+                _ => json!({"op": "patch", "table": self.target_name, "key": key, "set": fields}),
             };
             if !self.renews_retention {
                 operation["written_ms"] = record.written_at().wall_ms().into();
@@ -362,11 +369,13 @@ impl<'a> TableRestore<'a> {
         // A reference to the table itself moves to the new table. One to a table that is gone is dropped.
         for field in &mut fields {
             let Some(target) = field.references.take().filter(|_| with_references) else { continue };
-            let target = if target == self.table.name { self.name.clone() } else { target };
+            let target = if target == self.table.name { self.target_name.clone() } else { target };
             let kind = if self.scratch.tenant.bucket(&target).is_some() { "buckets" } else { "tables" };
             match client.find::<serde_json::Value>(&self.path(&format!("{kind}/{target}"))).await? {
                 Some(_) => field.references = Some(target),
-                None => println!("{}.{} refers to no table, because there is no {target} now", self.name, field.name),
+                None => {
+                    println!("{}.{} refers to no table, because there is no {target} now", self.target_name, field.name)
+                }
             }
         }
         let indexes = |unique| {
@@ -382,7 +391,7 @@ impl<'a> TableRestore<'a> {
             combine_reads: Some(combine_reads),
             ..Default::default()
         };
-        let changed = client.patch(&self.path(&format!("tables/{}", self.name)), &changes).await;
+        let changed = client.patch(&self.path(&format!("tables/{}", self.target_name)), &changes).await;
         changed.map(drop).map_err(|error| match error_kind(&error) {
             Some(Kind::ApprovalRequired) => {
                 self.approval_error(error, "has its records; its rules and indexes need an approval")
@@ -395,7 +404,7 @@ impl<'a> TableRestore<'a> {
     fn approval_error(&self, error: anyhow::Error, state: &str) -> anyhow::Error {
         let error = error.downcast::<holdfast_client::Error>().map_or_else(|other| other, anyhow::Error::new);
         // Without --at, the repeated command would restore a later backup than the approved one.
-        let name = &self.name;
+        let name = &self.target_name;
         let point_in_time = backup::format_time(self.scratch.point_in_time_ms);
         error.context(format!(
             "{name} {state}. After the approval, repeat it with --at {point_in_time} or a handover for that time"

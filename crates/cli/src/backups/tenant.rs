@@ -34,12 +34,12 @@ pub(super) async fn restore(
     let path = |rest: &str| format!("/v1/tenants/{}/{rest}", tenant.name);
     let lost = client.read::<MissingData>(&path("missing")).await?.lost;
     // After a loss, the tables that are served may have later writes.
-    let is_wanted = |table: &&model::Table| {
+    let should_restore = |table: &&model::Table| {
         !table.is_bucket()
             && (lost.is_empty() && !table.name.contains(REPLACED_INFIX)
                 || [table.name.clone(), table.name.clone() + suffix].iter().any(|name| lost.contains(name)))
     };
-    for table in tenant.tables.iter().filter(is_wanted) {
+    for table in tenant.tables.iter().filter(should_restore) {
         let live = client.find::<TableView>(&path(&format!("tables/{}", table.name))).await?;
         let in_place = tables::TableRestore::with_name(scratch, table, table.name.clone());
         let is_swapped = live.as_ref().is_some_and(|live| live.restored_from == Some(in_place.source()))
@@ -62,7 +62,7 @@ pub(super) async fn restore(
     }
     for (in_place, staging, _) in &jobs {
         if let Some(staging) = staging {
-            println!("{}/{}: {} records", tenant.name, in_place.name, staging.copy_records(Some(client)).await?);
+            println!("{}/{}: {} records", tenant.name, in_place.target_name, staging.copy_records(Some(client)).await?);
             staging.apply_settings(client, false).await?;
         }
     }
@@ -71,13 +71,14 @@ pub(super) async fn restore(
         let Some(staging) = staging else { continue };
         if !exists {
             // Only a swap renames a table. Fields of other names would stay unclassified, and hide audit values.
-            let fields = tenant.table(&in_place.name).into_iter().flat_map(|table| &table.fields);
+            let fields = tenant.table(&in_place.target_name).into_iter().flat_map(|table| &table.fields);
             let fields: Vec<_> = fields.map(|field| json!({"name": field.name, "kind": "text"})).collect();
-            client.post(&path("tables"), &json!({"name": in_place.name, "fields": fields})).await?;
+            client.post(&path("tables"), &json!({"name": in_place.target_name, "fields": fields})).await?;
         }
-        let swapped =
-            client.patch(&path(&format!("tables/{}", in_place.name)), &json!({"swap_with": staging.name})).await?;
-        pending_regions.extend(swapped.read::<TableView>()?.pending_regions);
+        let swapped = client
+            .patch(&path(&format!("tables/{}", in_place.target_name)), &json!({"swap_with": staging.target_name}))
+            .await?;
+        pending_regions.extend(swapped.parse::<TableView>()?.pending_regions);
     }
     for region in &pending_regions {
         eprintln!(
@@ -98,7 +99,7 @@ pub(super) async fn restore(
         true => client.read::<MissingData>(&path("missing")).await,
         false => {
             let recovery = NewRecovery { tables, files: Vec::new(), restored_ms: Some(scratch.point_in_time_ms) };
-            client.post(&path("missing"), &recovery).await?.read()
+            client.post(&path("missing"), &recovery).await?.parse()
         }
     };
     let lost = report_recovery(restored).await?.lost;
@@ -106,7 +107,8 @@ pub(super) async fn restore(
     for (in_place, ..) in &jobs {
         in_place.apply_settings(client, true).await?;
     }
-    let replaced: Vec<_> = jobs.iter().map(|(in_place, _, exists)| (in_place.name.clone() + suffix, *exists)).collect();
+    let replaced: Vec<_> =
+        jobs.iter().map(|(in_place, _, exists)| (in_place.target_name.clone() + suffix, *exists)).collect();
     let missing =
         report_recovery(replaced.iter().map(|(name, _)| name.clone()).filter(|name| lost.contains(name)).collect())
             .await?;

@@ -28,7 +28,7 @@ pub struct Response(pub Value);
 
 impl Response {
     /// Reads the body as one of the API's types.
-    pub fn read<T: DeserializeOwned>(&self) -> Result<T> {
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
         T::deserialize(&self.0).context("the response cannot be read: use `holdfast` of the node's version")
     }
 }
@@ -285,7 +285,7 @@ impl Client {
     }
 
     pub async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        self.get(path).await?.read()
+        self.get(path).await?.parse()
     }
 
     /// Like [`Self::read`], but returns `None` if the resource does not exist.
@@ -313,7 +313,7 @@ impl Client {
         for _ in 0..PAGES_MAX {
             let size = (limit - items.len()).min(500).to_string();
             let mut page = self.get(&with_query(path, [("limit", Some(size)), ("page_token", token)])).await?;
-            token = next(page.read()?);
+            token = next(page.parse()?);
             let members = page.0.as_object_mut().into_iter().flat_map(|members| members.values_mut());
             let list = members.filter_map(Value::as_array_mut).next().context("the response has no list")?;
             items.append(list);
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_are_escaped() {
+    fn with_query_escapes_values_and_omits_absent_ones() {
         let path = with_query("/x", [("a", None), ("b", Some("a b&c=ü".into())), ("c", Some(String::new()))]);
         assert_eq!(path, "/x?b=a%20b%26c%3D%C3%BC&c=");
     }
@@ -384,6 +384,6 @@ mod tests {
     fn backup_status_of_older_release_parses() {
         let released = serde_json::json!({"region": "eu", "signer": "k", "every_seconds": 4, "full_every_days": 7,
             "keep_days": 35, "classes": []});
-        assert!(Response(released).read::<backup::types::Backups>().unwrap().concerns.is_empty());
+        assert!(Response(released).parse::<backup::types::Backups>().unwrap().concerns.is_empty());
     }
 }

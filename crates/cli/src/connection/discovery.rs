@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn given_address_is_preferred_until_node_leaves() {
+    fn discovery_prefers_configured_address_until_its_node_leaves() {
         let mut discovery = Discovery::default();
         discovery.update("e1", list(0, &["e1", "e2"]));
         assert_eq!(discovery.addresses("e1"), "e1");

@@ -116,7 +116,7 @@ impl Remote {
         if let Some(note) = response.0["note"].as_str().filter(|_| response.0.get("next_page_token").is_some()) {
             eprintln!("holdfast: {}", crate::terminal::show::sanitise(note));
         }
-        let text = if self.json { format!("{:#}", response.0) } else { format(response.read()?) };
+        let text = if self.json { format!("{:#}", response.0) } else { format(response.parse()?) };
         writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")
     }
 }

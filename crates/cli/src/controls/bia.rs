@@ -85,7 +85,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Show { toml } => {
             let response = get_analysis_resource(&remote.connect().await?, "/v1/bia").await?;
-            let view: BiaView = response.read()?;
+            let view: BiaView = response.parse()?;
             if toml {
                 print!("{}", view.text);
             } else {
@@ -98,7 +98,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::Diff => {
             let response = get_analysis_resource(&remote.connect().await?, "/v1/bia/diff").await?;
             remote.print(&response, format_differences)?;
-            let total = response.read::<BiaDiff>()?.total;
+            let total = response.parse::<BiaDiff>()?.total;
             ensure!(total == 0, "differences: {total}; correct the analysis and apply it, or correct the cluster");
         }
         Command::Drills { command: None } => {
@@ -114,7 +114,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
                 Some((cluster, bia)) => build_firewalls(&cluster, &bia)?,
                 None => get_analysis_resource(&remote.connect().await?, "/v1/bia/firewalls")
                     .await?
-                    .read::<BiaFirewalls>()?,
+                    .parse::<BiaFirewalls>()?,
             };
             let unknown = || {
                 anyhow!("there is no node '{}': the nodes are {}", sanitise(&node), comma_list(firewalls.nodes.keys()))
@@ -131,7 +131,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 
 /// Returns the applied analysis.
 pub async fn fetch_applied(client: &Client) -> Result<Bia> {
-    Ok(Bia::parse(&get_analysis_resource(client, "/v1/bia").await?.read::<BiaView>()?.text)?)
+    Ok(Bia::parse(&get_analysis_resource(client, "/v1/bia").await?.parse::<BiaView>()?.text)?)
 }
 
 /// Gets a resource that exists only once an analysis is applied.
@@ -213,12 +213,12 @@ fn format_state(view: &BiaView) -> String {
         };
         cells![usage.node, usage.sha256, recovery_points]
     };
-    let head = show::join_lines([
+    let summary = show::join_lines([
         format!("SHA-256 {}, applied at {} by {}.", view.sha256, format_time(view.applied_ms), view.applied_by),
         plan,
         "Backups and the target of replication follow these analyses:".to_owned(),
     ]);
-    format!("{head}\n{}", show::table(["node", "analysis", "recovery points"], view.nodes.iter().map(row)))
+    format!("{summary}\n{}", show::table(["node", "analysis", "recovery points"], view.nodes.iter().map(row)))
 }
 
 fn format_contents(bia: &Bia) -> String {
@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn template_networks_in_rules_cause_warning() {
+    fn firewall_rules_with_example_networks_cause_warning() {
         let warning = |network: &str| example_network_warning(&format!("    ip saddr {network} tcp dport 22 accept\n"));
         assert!(warning("10.30.0.0/16").unwrap().contains("networks 10.30.0.0/16:"));
         assert_eq!(warning("110.30.0.0/16"), None);

@@ -24,7 +24,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
     let names = match command {
         Command::Setup => {
-            let ProbeTenant { tenant, created } = client.post_empty("/v1/controls/setup").await?.read()?;
+            let ProbeTenant { tenant, created } = client.post_empty("/v1/controls/setup").await?.parse()?;
             let state = if created { "was created" } else { "exists already" };
             eprintln!("The tenant {} {state}. Each region runs the probes in it every hour.", show::sanitise(&tenant));
             Vec::new()
@@ -40,9 +40,9 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 
 /// Runs probes in as many requests as they take. Each request runs at least one.
 async fn run_all(client: &Client, names: Vec<String>) -> Result<ProbeRun> {
-    let mut run: ProbeRun = client.post(PROBES, &ProbeNames { names }).await?.read()?;
+    let mut run: ProbeRun = client.post(PROBES, &ProbeNames { names }).await?.parse()?;
     while !run.remaining.is_empty() {
-        let next: ProbeRun = client.post(PROBES, &ProbeNames { names: run.remaining.clone() }).await?.read()?;
+        let next: ProbeRun = client.post(PROBES, &ProbeNames { names: run.remaining.clone() }).await?.parse()?;
         ensure!(next.remaining.len() < run.remaining.len(), "the node ran none of the remaining probes");
         run.results.extend(next.results);
         run.remaining = next.remaining;
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unpassed_probes_are_explained_and_counted() {
+    fn probe_summary_explains_and_counts_unsuccessful_probes() {
         let result = |name: &str, state| ProbeResult {
             name: name.into(),
             tries: "It.".into(),

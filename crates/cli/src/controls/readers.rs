@@ -12,7 +12,7 @@ pub(super) async fn run(remote: &Remote, client: &Client, id: &str) -> Result<()
     let mut query = String::new();
     loop {
         let page: SubjectReaders =
-            client.get(&format!("/v1/subject-requests/{}/readers{query}", encode(id))).await?.read()?;
+            client.get(&format!("/v1/subject-requests/{}/readers{query}", encode(id))).await?.parse()?;
         merged.readers.extend(page.readers);
         merged.unsearched.extend(page.unsearched);
         SubjectReader::merge(&mut merged.readers);
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unsearched_region_fails_command() {
+    fn subject_readers_command_fails_if_region_was_not_searched() {
         let unreachable = UnsearchedLog { region: "us".into(), reason: "it does not respond".into(), until_ms: None };
         assert!(ensure_complete(&[unreachable]).unwrap_err().to_string().contains("region us: it does not respond"));
         assert!(ensure_complete(&[]).is_ok());

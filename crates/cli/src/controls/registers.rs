@@ -144,10 +144,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
     let entry = match command {
         Command::Kinds => return remote.print(&client.get("/v1/registers").await?, format_kinds),
-        Command::List { kind, closed, filter: of } => {
+        Command::List { kind, closed, filter } => {
             let path = with_query(
                 &register_path(&kind),
-                [("tenant", of.tenant), ("closed", closed.then(|| "true".to_owned()))],
+                [("tenant", filter.tenant), ("closed", closed.then(|| "true".to_owned()))],
             );
             let list = client.get_pages(&path, usize::MAX, |page: RegisterEntryList| page.next_page_token).await?;
             return remote.print(&list, format_entries);
@@ -157,22 +157,24 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             return remote.print(&list.await?, format_due);
         }
         Command::Import(file) => return import(remote, client, file).await,
-        Command::Show { entry: at, filter: of } => client.get(&with_query(&at.path(), [("tenant", of.tenant)])).await?,
+        Command::Show { entry: entry_args, filter } => {
+            client.get(&with_query(&entry_args.path(), [("tenant", filter.tenant)])).await?
+        }
         Command::Put(put) => {
             let path = put.entry.path();
             let stored = client.find::<RegisterEntryView>(&path).await?;
             let etag = stored.as_ref().map(|entry| entry.etag.clone());
             client.send_if_match(Method::PUT, &path, &merge_input(put, stored)?, etag.as_deref()).await?
         }
-        Command::Close(at) => client.delete(&at.path()).await?,
+        Command::Close(entry_args) => client.delete(&entry_args.path()).await?,
         Command::Attest(attest) => {
             let path =
                 with_query(&format!("{}/evidence", attest.entry.path()), [("tenant", attest.filter.tenant.clone())]);
             client.post(&path, &evidence_input(attest)?).await?
         }
-        Command::Acknowledge(at) => {
-            let version = client.read::<RegisterEntryView>(&at.path()).await?.version;
-            client.post(&format!("{}/acknowledgement", at.path()), &RegisterAcknowledgement { version }).await?
+        Command::Acknowledge(entry_args) => {
+            let version = client.read::<RegisterEntryView>(&entry_args.path()).await?.version;
+            client.post(&format!("{}/acknowledgement", entry_args.path()), &RegisterAcknowledgement { version }).await?
         }
     };
     remote.print(&entry, describe)
@@ -212,7 +214,7 @@ pub fn parse_date(text: &str) -> Result<u64> {
     controls::registers::dates::parse(text, None).map_err(anyhow::Error::msg)
 }
 
-fn read(path: &Path) -> Result<Vec<u8>> {
+fn read_file(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).with_context(|| path.display().to_string())
 }
 
@@ -246,7 +248,7 @@ fn evidence_input(attest: AttestEntryArgs) -> Result<RegisterEvidenceInput> {
 }
 
 async fn import(remote: &Remote, client: &Client, import: ImportEntriesArgs) -> Result<()> {
-    let bytes = read(&import.file)?;
+    let bytes = read_file(&import.file)?;
     let name = import.file.display().to_string();
     ensure!(bytes.len() <= BODY_BYTES_MAX, "{name} is larger than {} MiB: split it", BODY_BYTES_MAX >> 20);
     let dates = import.dates.map(|order| show::to_text(&order));
@@ -370,7 +372,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn put_keeps_omitted_values_of_open_entry() {
+    fn register_put_keeps_omitted_values_of_open_entry() {
         let field = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let put = || PutArgs {
             entry: EntryArgs { kind: "policy".into(), id: "p".into() },

@@ -171,14 +171,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn period_includes_last_day() {
+    fn report_period_includes_its_last_day() {
         assert_eq!((parse_start("1970-01-02").unwrap(), parse_end("1970-01-02").unwrap()), (DAY_MS, 2 * DAY_MS));
         assert_eq!(parse_end("1970-01-01T00:00:01Z").unwrap(), 1_000);
         assert!(parse_start("2026-02-30").is_err());
     }
 
     #[test]
-    fn every_format_is_known_to_api() {
+    fn every_controls_export_format_is_known_to_api() {
         for format in ExportFormat::value_variants() {
             show::parse_enum::<controls::types::ControlsExport>(format.to_possible_value().unwrap().get_name())
                 .unwrap();
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_key_error_names_its_line() {
+    fn cosigner_key_file_error_reports_line_number() {
         let key = |byte| CosignerKey::new("c", "eu", keyring::VerifyingKey::from_bytes([byte; 32])).unwrap();
         let mut keys = Vec::new();
         add_keys(&mut keys, &format!("\u{feff}# eu\r\n\r\n{}\r\n{}", key(1), key(1))).unwrap();

@@ -153,7 +153,7 @@ fn title(site: &SiteView) -> String {
 
 fn describe(site: &SiteView) -> String {
     let last = if site.last_event_ms.is_some() { format_time(site.last_event_ms) } else { "none".to_owned() };
-    let head = show::join_lines([
+    let summary = show::join_lines([
         format!("{}: {}, a {} site", site.id, title(site), site.kind),
         format!("Regions: {}", comma_list(&site.regions)),
         format!("Group: {}, with {} grants", site.group, site.people.len()),
@@ -176,7 +176,7 @@ fn describe(site: &SiteView) -> String {
         cells![item.badge, item.user, cause, format_time(item.since_ms), closed, span(item.delay_ms)]
     });
     [
-        head,
+        summary,
         section("May enter", ["user", "grant", "purpose", "until", "reason"], people),
         section("Attestations", ["topic", "result", "dated", "expires", "by", "text"], attestations),
         section("Readers", ["door", "state", "last event"], site.readers.iter().map(reader)),
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sign_command_keeps_milliseconds() {
+    fn site_review_sign_command_keeps_millisecond_precision() {
         let site = "fra1".to_owned();
         let hash = "ab".to_owned();
         let reconciliation =

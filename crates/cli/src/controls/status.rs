@@ -56,7 +56,7 @@ pub async fn status(
     MeasureStatusArgs { tenant, state, check, whole }: MeasureStatusArgs,
 ) -> Result<()> {
     let mut response = remote.connect().await?.get(&with_query("/v1/controls", [("tenant", tenant)])).await?;
-    let assessment: Assessment = response.read()?;
+    let assessment: Assessment = response.parse()?;
     if let Some((state, measures)) = state.zip(response.0["measures"].as_array_mut()) {
         measures.retain(|measure| measure["state"] == to_text(&state));
     }
@@ -184,8 +184,8 @@ fn format_detail(MeasureDetail { tenant, sample, measure, probes }: &MeasureDeta
             CheckKind::Observation => ("observation", "holds"),
             CheckKind::Attestation => ("attestation, not enforcement:", "holds"),
         };
-        let head = format!("{}: {kind} {}{}", to_text(&check.state), check.name, text_if(check.sample, " [SAMPLE]"));
-        lines.extend([String::new(), head, format!("  {verb}  {}", check.holds)]);
+        let heading = format!("{}: {kind} {}{}", to_text(&check.state), check.name, text_if(check.sample, " [SAMPLE]"));
+        lines.extend([String::new(), heading, format!("  {verb}  {}", check.holds)]);
         let steps = probes.iter().filter(|probe| check.kind == CheckKind::Probe && probe.name == check.name);
         lines.extend(steps.flat_map(|probe| &probe.steps).map(|step| format!("         - {step}")));
         lines.push(format!("  found  {}", check.detail));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn list_shows_class_reason_and_next_step() {
+    fn measure_list_shows_class_reason_and_next_step() {
         let listed = format_measures(&assessment());
         assert_eq!(
             listed.lines().skip(1).collect::<Vec<_>>(),
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn attestation_is_distinguished_from_enforcement() {
+    fn measure_detail_distinguishes_attestation_from_enforcement() {
         let measure = assessment().measures.remove(0);
         let explained = format_detail(&MeasureDetail { tenant: None, sample: false, measure, probes: Vec::new() });
         assert!(explained.contains("missing: attestation, not enforcement: site/fire [SAMPLE]"), "{explained}");

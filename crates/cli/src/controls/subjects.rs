@@ -110,7 +110,7 @@ pub enum Command {
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
-    let (id, act) = match command {
+    let (id, input) = match command {
         Command::List => {
             return remote
                 .print(&client.get(PATH).await?, |listing: SubjectRequestList| format_list(&listing.requests));
@@ -120,41 +120,42 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let opened = client.post(PATH, &NewSubjectRequest { id, right, received_ms, owner }).await?;
             return remote.print(&opened, |request| format_list(&[request]));
         }
-        Command::Find { id, values, dry_run } => {
-            (id, SubjectStepInput { values: values.into_iter().collect(), dry_run, ..new_act(SubjectStep::Find) })
-        }
-        Command::Add { id, records } => (id, act_on_records(SubjectStep::Add, records)),
-        Command::Remove { id, records } => (id, act_on_records(SubjectStep::Remove, records)),
-        Command::Export { id } => (id, new_act(SubjectStep::Export)),
-        Command::Restrict { id } => (id, new_act(SubjectStep::Restrict)),
+        Command::Find { id, values, dry_run } => (
+            id,
+            SubjectStepInput { values: values.into_iter().collect(), dry_run, ..new_step_input(SubjectStep::Find) },
+        ),
+        Command::Add { id, records } => (id, step_input_for_records(SubjectStep::Add, records)),
+        Command::Remove { id, records } => (id, step_input_for_records(SubjectStep::Remove, records)),
+        Command::Export { id } => (id, new_step_input(SubjectStep::Export)),
+        Command::Restrict { id } => (id, new_step_input(SubjectStep::Restrict)),
         Command::Readers { id } => return super::readers::run(remote, client, &id).await,
-        Command::Lift { id } => (id, new_act(SubjectStep::Lift)),
+        Command::Lift { id } => (id, new_step_input(SubjectStep::Lift)),
         Command::Erase { id, confirmation } => {
             confirmation.confirm_irreversible(&format!("Erase the records of the request {id} in all regions"))?;
-            (id, new_act(SubjectStep::Erase))
+            (id, new_step_input(SubjectStep::Erase))
         }
         Command::Close { id, answer, unerased } => {
-            (id, SubjectStepInput { text: Some(answer), unerased, ..new_act(SubjectStep::Close) })
+            (id, SubjectStepInput { text: Some(answer), unerased, ..new_step_input(SubjectStep::Close) })
         }
     };
-    let (response, request) = match send_until_searched(client, &id, &act).await {
+    let (response, request) = match send_until_searched(client, &id, &input).await {
         Err(error)
-            if act.dry_run
-                && !act.values.is_empty()
+            if input.dry_run
+                && !input.values.is_empty()
                 && matches!(error_kind(&error), Some(Kind::Forbidden | Kind::NotFound | Kind::Conflict)) =>
         {
             eprintln!("holdfast: {error:#}; so this reads only the present records that you may read");
-            return super::scan::run(remote, client, &act.values).await;
+            return super::scan::run(remote, client, &input.values).await;
         }
         result => result?,
     };
-    if act.step == SubjectStep::Export {
+    if input.step == SubjectStep::Export {
         println!("{:#}", response.0["exported"]);
         eprintln!("{}", show::join_lines(request.steps.last()));
         return Ok(());
     }
     let search = request.search.clone().unwrap_or_default();
-    if act.dry_run {
+    if input.dry_run {
         let mut keys = KeysByTable::new();
         for hit in search.matches.iter().filter(|hit| hit.state != MatchState::Removed) {
             keys.entry(hit.table.clone()).or_default().extend(hit.key.clone());
@@ -165,7 +166,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             request.search.as_ref().map(|search| format_matches(&id, search) + "\n\n").unwrap_or_default();
         remote.print(&response, |request| matches_text + &format_list(&[request]))?;
     }
-    if act.step == SubjectStep::Erase {
+    if input.step == SubjectStep::Erase {
         eprintln!("`holdfast erasures list` shows its progress, and is the certificate.");
     }
     ensure!(
@@ -177,27 +178,31 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     Ok(())
 }
 
-fn new_act(step: SubjectStep) -> SubjectStepInput {
+fn new_step_input(step: SubjectStep) -> SubjectStepInput {
     let (records, subjects, values, matches) = Default::default();
     SubjectStepInput { step, records, subjects, values, matches, dry_run: false, unerased: false, text: None }
 }
 
-fn act_on_records(step: SubjectStep, names: Vec<String>) -> SubjectStepInput {
-    let mut act = new_act(step);
+fn step_input_for_records(step: SubjectStep, names: Vec<String>) -> SubjectStepInput {
+    let mut input = new_step_input(step);
     for name in names {
         match name.split_once('/') {
-            Some((table, key)) => act.records.entry(table.into()).or_default().insert(key.into()),
-            None => act.matches.insert(name),
+            Some((table, key)) => input.records.entry(table.into()).or_default().insert(key.into()),
+            None => input.matches.insert(name),
         };
     }
-    act
+    input
 }
 
 /// Sends a step until its search has ended.
-async fn send_until_searched(client: &Client, id: &str, act: &SubjectStepInput) -> Result<(Response, SubjectRequest)> {
+async fn send_until_searched(
+    client: &Client,
+    id: &str,
+    input: &SubjectStepInput,
+) -> Result<(Response, SubjectRequest)> {
     let mut is_first = true;
     loop {
-        let response = client.post(&format!("{PATH}/{}", encode(id)), act).await?;
+        let response = client.post(&format!("{PATH}/{}", encode(id)), input).await?;
         let request: SubjectRequest = serde_json::from_value(response.0.clone())?;
         if !request.searching {
             return Ok((response, request));

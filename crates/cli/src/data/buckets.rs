@@ -203,7 +203,7 @@ mod tests {
     use recordings::types::RetentionMode;
 
     #[test]
-    fn default_retention_needs_mode_and_days() {
+    fn bucket_default_retention_requires_mode_and_days() {
         assert_eq!(
             parse_retention("compliance:90d").unwrap(),
             BucketRetention { mode: RetentionMode::Compliance, days: 90 }

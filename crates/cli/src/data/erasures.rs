@@ -130,7 +130,7 @@ fn describe_preview(preview: &ErasurePreview) -> String {
     });
     let header = ["bucket", "name", "uploaded", "version", "state", "lock"];
     let version_count = preview.versions.len();
-    let searched = preview.searched;
+    let searched = preview.searched_buckets;
     let summary = match preview.gaps.len() {
         0 => format!("Versions found: {version_count}. Buckets searched: {searched}."),
         gaps => format!("The preview is incomplete: the erasure may take more. Buckets not searched in full: {gaps}."),
@@ -220,12 +220,12 @@ fn format_list(erasures: &[ErasureView]) -> String {
         lines
             .push("A reader finds the name of a version with `holdfast recordings list TENANT/BUCKET --id ID`.".into());
     }
-    lines.extend(erasures.iter().flat_map(findings));
+    lines.extend(erasures.iter().flat_map(finding_lines));
     lines.join("\n")
 }
 
 /// Returns the lines that say what an erasure has not found, and what it leaves.
-fn findings(erasure: &ErasureView) -> Vec<String> {
+fn finding_lines(erasure: &ErasureView) -> Vec<String> {
     let mut lines = Vec::from_iter(erasure.continues.map(|first| format!("continues erasure {first}")));
     lines.extend(
         erasure
@@ -294,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn report_shows_progress_per_region() {
+    fn erasure_list_shows_progress_per_region() {
         let regions = json!([{"region": "eu", "erased_ms": 5_000, "audit_values": 2}, {"region": "us"}]);
         let output_text =
             format_list(&[crate::sample::from_partial(json!({"records": 3, "deleted": true, "regions": regions}))]);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn report_shows_retained_recordings() {
+    fn erasure_list_shows_retained_recordings() {
         let retained = json!([{"bucket": "audio", "id": "0f", "reason": "held"}]);
         let summary = json!({"erased": 2, "retained": 1, "retained_versions": retained, "more": true, "unreached_regions": ["us"]});
         let output_text = format_list(&[crate::sample::from_partial(json!({"recordings": summary}))]);

@@ -178,7 +178,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let path = with_query(&format!("{}/records", table.path()), parameters);
             let response = client.get_pages(&path, limit, |page: RecordList| page.next_page_token).await?;
             if let Some(hint) = hint
-                && response.read::<RecordList>()?.records.is_empty()
+                && response.parse::<RecordList>()?.records.is_empty()
             {
                 eprintln!("holdfast: {hint}");
             }
@@ -309,7 +309,7 @@ fn format_list(response: RecordList) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn foreign_filter_syntax_gets_hint() {
+    fn record_filter_in_other_query_syntax_gets_hint() {
         for filter in [r#"tags:["vip"]"#, "name = [bob]", "secs > null", "tags:True", r#"name = "A*r""#] {
             assert!(super::filter_hint(filter).is_some(), "{filter}");
         }

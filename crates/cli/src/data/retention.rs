@@ -108,7 +108,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn table_periods_take_whole_days_or_seconds() {
+    fn table_retention_period_must_be_whole_days_or_seconds() {
         let parse = |periods: &str| parse_changes(&periods.split(' ').map(str::to_owned).collect::<Vec<_>>());
         let expected = json!({
             "logs": {"changes": 129_600, "events": 864_000},

@@ -245,7 +245,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let changes = TableChanges { swap_with: Some(other.table.clone()), ..TableChanges::default() };
             let response = client.patch(&table.path(), &changes).await?;
             if let Ok(TableView { expires_at: Some(field), .. }) = client.read(&other.path()).await
-                && response.read::<TableView>()?.expires_at.is_none()
+                && response.parse::<TableView>()?.expires_at.is_none()
             {
                 let advice = format!("`holdfast tables change {table} --expires-at {field}`");
                 eprintln!("holdfast: warning: the records of {table} no longer expire: {advice} sets that again");

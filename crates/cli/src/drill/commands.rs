@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn only_known_placeholders_are_expanded() {
+    fn drill_commands_expand_only_known_placeholders() {
         let nodes = [("eu-1", "[::1]"), ("eu-2", "b"), ("us-1", "c"), ("ap-1", "d")].map(|(name, host)| ListedNode {
             name: name.into(),
             region: name[..2].into(),
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failure_stops_injection_but_not_healing() {
+    async fn failed_command_stops_fault_injection_but_not_healing() {
         let folder = tempfile::tempdir().unwrap();
         let timeout = Duration::from_secs(30);
         let file = folder.path().join("done");

@@ -62,7 +62,7 @@ impl<'a> DrillContext<'a> {
         load: LoadConfig,
         target: RecoveryTarget,
     ) -> Result<Self> {
-        let access: DrillAccess = admin.post_empty("/v1/bia/drills/access").await?.read()?;
+        let access: DrillAccess = admin.post_empty("/v1/bia/drills/access").await?.parse()?;
         let writer = admin.with_token(&access.secret);
         let NodeList { nodes, .. } =
             retry_for(REQUEST_TIMEOUT, async || writer.read::<NodeList>(NODES_PATH).await).await?;

@@ -31,10 +31,9 @@ struct BackupArgs {
 }
 
 pub async fn run(context: &DrillContext<'_>) -> Result<DrillOutcome> {
-    let BackupArgs { backups, decryption: opening } =
-        BackupArgs::try_parse_from(&context.drill.backups).context("`backups`")?;
+    let BackupArgs { backups, decryption } = BackupArgs::try_parse_from(&context.drill.backups).context("`backups`")?;
     let mut source =
-        block_in_place(|| opening.check_key_location(&backups).and_then(|_| opening.open_source(&backups)))?;
+        block_in_place(|| decryption.check_key_location(&backups).and_then(|_| decryption.open_source(&backups)))?;
     let node = &context.faulted_nodes[0];
     ensure!(source.catalog.region == node.region, "`backups`: these are not the backups of {}", node.region);
     let mut load = LoadGenerator::start(context).await?;
@@ -51,7 +50,7 @@ pub async fn run(context: &DrillContext<'_>) -> Result<DrillOutcome> {
     context.admin.with_nodes(&node.url)?.post_empty("/v1/backups").await?;
     retry_for(context.drill.limit.0, async || block_in_place(|| source.chain().map(drop))).await?;
     load.mark("a backup reaches the moment before the damage".into());
-    let mut restored = block_in_place(|| read_from_backups(context, &source, opening.scratch_folder(), &prefix))?;
+    let mut restored = block_in_place(|| read_from_backups(context, &source, decryption.scratch_folder(), &prefix))?;
     restored.retain(|(key, _)| keys.contains(key));
     load.mark(format!("{} records are read from the backups", restored.len()));
     write_records(context, restored).await?;

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_counts_only_acknowledged_missing_writes() {
+    fn drill_data_loss_counts_only_acknowledged_missing_writes() {
         let outcome = judge_sample("c", 0, true);
         assert_eq!((outcome.verdict, outcome.timeline[0].at_ms), (RecoveryVerdict::Met, 5_700));
         assert_eq!(outcome.seconds[2], SecondStats { ok: 0, errors: 1, slowest_ms: 0 });
@@ -154,12 +154,12 @@ mod tests {
     }
 
     #[test]
-    fn loss_of_first_write_is_unproven() {
+    fn drill_verdict_is_unproven_if_first_write_is_lost() {
         assert_eq!(judge_sample("abcd", 60_000, true).verdict, RecoveryVerdict::Unproven);
     }
 
     #[test]
-    fn ineffective_fault_is_void_unless_writes_lost() {
+    fn drill_without_visible_effect_is_void_unless_writes_are_lost() {
         assert_eq!(
             [judge_sample("", 0, false).verdict, judge_sample("d", 0, false).verdict],
             [RecoveryVerdict::Void, RecoveryVerdict::Breached]

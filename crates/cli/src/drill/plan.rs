@@ -103,7 +103,7 @@ impl DrillPlan {
         ensure!(plan.load.baseline.0 >= BASELINE_MIN, "load.baseline: expected at least {BASELINE_MIN:?}");
         let mut names = BTreeSet::new();
         for drill in &plan.drill {
-            drill.check().with_context(|| format!("drill '{}'", drill.name))?;
+            drill.validate().with_context(|| format!("drill '{}'", drill.name))?;
             ensure!(names.insert(drill.name.clone()), "two drills have the name '{}'", drill.name);
         }
         ensure!(!names.is_empty(), "the plan has no [[drill]]");
@@ -126,7 +126,7 @@ impl Drill {
         matches!(self.disruption, Disruption::RegionIsolated | Disruption::RegionDestroyed)
     }
 
-    fn check(&self) -> Result<()> {
+    fn validate(&self) -> Result<()> {
         // It is also the name of the report's files.
         model::schema::check_name(&self.name)?;
         ensure!(self.node.is_none() || !self.targets_region(), "it strikes a whole region: remove `node`");
@@ -149,7 +149,7 @@ mod tests {
     const EXAMPLE: &str = include_str!("../../../../deploy/drills/plan.toml");
 
     #[test]
-    fn example_covers_all_disruptions_and_deletes_only_by_name() {
+    fn example_drill_plan_covers_all_disruptions_with_deletion_opt_in() {
         let plan = DrillPlan::parse(EXAMPLE).unwrap();
         assert_eq!(Vec::from_iter(plan.drill.iter().map(|drill| drill.disruption)), Disruption::ALL);
         let deletes = |names: &[String]| {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_plans_are_rejected_with_reason() {
+    fn invalid_drill_plans_are_rejected_with_reason() {
         let head = "cluster = 'c'\n[[drill]]\nname = 'a'\ndisruption = 'gray'\nasset = 'a'\nregion = 'eu'\n";
         for (text, reason) in [
             (format!("{head}inject = [['x']]"), "needs `inject` and `heal`"),

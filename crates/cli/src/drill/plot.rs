@@ -14,11 +14,11 @@ const DECADES: u32 = 4;
 const LINE_HEIGHT: usize = 16;
 const FONT: &str = r#"font-family="sans-serif" font-size="12""#;
 
-pub fn render_svg(title: &str, seconds: &[SecondStats], marks: &[TimelineEvent]) -> String {
+pub fn render_svg(title: &str, seconds: &[SecondStats], events: &[TimelineEvent]) -> String {
     let step = WIDTH / seconds.len().max(1) as f64;
     let count_max = seconds.iter().map(|second| second.ok + second.errors).max().unwrap_or(0).max(1);
     let latency_y = |ms: u64| LATENCY_BOTTOM - HEIGHT * ((ms.max(1) as f64).log10() / f64::from(DECADES)).min(1.0);
-    let height = 400 + LINE_HEIGHT * marks.len();
+    let height = 400 + LINE_HEIGHT * events.len();
     let mut parts = vec![
         format!(r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 -30 880 {height}" {FONT}>"#),
         format!(r#"<rect y="-30" width="880" height="{height}" fill="white"/>"#),
@@ -42,9 +42,9 @@ pub fn render_svg(title: &str, seconds: &[SecondStats], marks: &[TimelineEvent])
             parts.push(text(x, LATENCY_BOTTOM + 16.0, "middle", &format!("{index} s")));
         }
     }
-    for (index, mark) in marks.iter().enumerate() {
+    for (index, event) in events.iter().enumerate() {
         let number = index + 1;
-        let at_s = mark.at_ms as f64 / 1e3;
+        let at_s = event.at_ms as f64 / 1e3;
         let x = LEFT + (step * at_s).min(WIDTH);
         parts.extend([WRITES_BOTTOM, LATENCY_BOTTOM].map(|bottom| bar(x, bottom, 1.0, HEIGHT, "black")));
         // Events that follow each other closely would hide each other's numbers.
@@ -53,7 +53,7 @@ pub fn render_svg(title: &str, seconds: &[SecondStats], marks: &[TimelineEvent])
             LEFT,
             (360 + LINE_HEIGHT * index) as f64,
             "start",
-            &format!("{number}: {at_s:.3} s, {}", mark.what),
+            &format!("{number}: {at_s:.3} s, {}", event.what),
         ));
     }
     parts.join("\n") + "\n</svg>\n"
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plot_places_errors_latency_and_events() {
+    fn drill_plot_draws_errors_latency_and_events() {
         let seconds =
             [SecondStats { ok: 4, errors: 0, slowest_ms: 1 }, SecondStats { ok: 1, errors: 3, slowest_ms: 100 }];
         let svg = render_svg("Drill one: met", &seconds, &[TimelineEvent { at_ms: 500, what: "a < b".into() }]);

@@ -29,7 +29,7 @@ impl Runtimes {
         })
     }
 
-    pub fn threads(&self) -> NodeRuntimes {
+    pub fn handles(&self) -> NodeRuntimes {
         let [background, detection, s3] =
             [&self.background, &self.detection, &self.s3].map(|runtime| runtime.handle().clone());
         NodeRuntimes { background, detection, s3 }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn background_threads_have_lower_priority() {
+    fn rocksdb_background_threads_have_lower_priority() {
         let niceness = || rustix::process::getpriority_process(None).unwrap();
         let normal = niceness();
         let background = low_priority_runtime("test").unwrap();

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn issuer_is_recognised_after_expiry() {
+    fn issuer_of_expired_certificate_is_recognised() {
         const YEAR_2001_MS: u64 = 1_000_000_000_000;
         let [issuer, other] =
             [(); 2].map(|()| CertificateAuthority::create_offline("mesh", YEAR_2001_MS, &SystemEntropy).unwrap());

@@ -40,7 +40,7 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
 async fn status(remote: &Remote) -> anyhow::Result<()> {
     let status = remote.connect().await?.get("/v1/cluster/status").await?;
     remote.print(&status, describe)?;
-    match status.read::<ClusterStatus>()?.stuck.len() {
+    match status.parse::<ClusterStatus>()?.stuck.len() {
         0 => Ok(()),
         1 => bail!("1 thing is stuck"),
         count => bail!("{count} things are stuck"),

@@ -209,14 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn same_changes_require_same_hash() {
+    fn region_comparison_requires_equal_hashes_after_same_changes() {
         assert_eq!(compare_copies(&copies(&[("eu", 3, "a", true), ("us", 3, "a", true)])), PartitionComparison::Equal);
         let different = compare_copies(&copies(&[("eu", 3, "a", true), ("us", 3, "b", true), ("ap", 3, "a", true)]));
         assert_eq!(different, PartitionComparison::Different(["ap", "eu", "us"].map(str::to_owned).into()));
     }
 
     #[test]
-    fn missing_changes_count_as_lag() {
+    fn region_comparison_reports_missing_changes_as_lag() {
         let missing = |name: &str, count| PartitionComparison::Lagging(BTreeMap::from([(name.to_owned(), count)]));
         assert_eq!(compare_copies(&copies(&[("eu", 5, "a", true), ("us", 3, "b", true)])), missing("us", 2));
         assert_eq!(
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn partial_copy_is_compared_by_vector_only() {
+    fn partial_partition_copy_is_compared_by_version_vector_only() {
         assert_eq!(compare_copies(&copies(&[("eu", 3, "a", true), ("us", 3, "b", false)])), PartitionComparison::Equal);
     }
 }

@@ -122,7 +122,7 @@ pub fn run(dev: &DevArgs) -> anyhow::Result<()> {
         let flags =
             StartFlags { first: is_new, rejoin: false, rescue: false, secrets: is_new.then_some(secrets.as_path()) };
         let prepared = PreparedStart::read(config, cluster, flags)?;
-        let mut node = std::pin::pin!(host::run(prepared, gate, runtimes.threads()));
+        let mut node = std::pin::pin!(host::run(prepared, gate, runtimes.handles()));
         let set_up = async {
             wait_until_ready(&ready_url).await?;
             set_up(dev, &Client::new(&api, Some(&folder.join("ca.pem")))?, &folder, saved_logins, postgres).await

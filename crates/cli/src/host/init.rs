@@ -56,7 +56,7 @@ fn write(init: &InitArgs) -> anyhow::Result<(ClusterPlan, BootstrapFile)> {
     let plan = plan::plan(init)?;
     let mut bootstrap = bootstrap::generate(&init.admin, init.strict, &SystemEntropy)?;
     let safe = init.safe.then(|| safe::SafeSetup::from_options(init)).transpose()?;
-    safe.iter().try_for_each(|safe| safe.check(&plan.cluster))?;
+    safe.iter().try_for_each(|safe| safe.check_production_requirements(&plan.cluster))?;
     bootstrap.settings = safe.as_ref().map(safe::SafeSetup::settings).transpose()?.unwrap_or_default();
     let now_ms = SystemClock::new().wall_ms();
     let authority = CertificateAuthority::create_offline(&plan.cluster.name, now_ms, &SystemEntropy)?;

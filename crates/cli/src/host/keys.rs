@@ -35,18 +35,18 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         });
     }
     let mut rotation = client.post(PATH, &NewRotation { destroy: command == Command::Destroy }).await?;
-    let id = rotation.read::<RotationView>()?.id;
+    let id = rotation.parse::<RotationView>()?.id;
     let deadline = Instant::now() + WAIT_TIMEOUT;
     let is_done = |rotation: RotationView| rotation.nodes.iter().all(|node| node.done_ms.is_some());
-    while !is_done(rotation.read()?) && Instant::now() < deadline {
+    while !is_done(rotation.parse()?) && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
         let mut response = client.get(PATH).await?;
-        if let Some(index) = response.read::<RotationList>()?.rotations.iter().position(|other| other.id == id) {
+        if let Some(index) = response.parse::<RotationList>()?.rotations.iter().position(|other| other.id == id) {
             rotation = Response(response.0["rotations"][index].take());
         }
     }
     remote.print(&rotation, describe)?;
-    ensure!(is_done(rotation.read()?), "not all nodes are done yet, and they continue: see `holdfast keys status`");
+    ensure!(is_done(rotation.parse()?), "not all nodes are done yet, and they continue: see `holdfast keys status`");
     Ok(())
 }
 

@@ -55,7 +55,7 @@ fn entropy() -> Arc<dyn Entropy> {
 
 /// Returns the cipher that decrypts a data folder, for commands that have no node.toml. The root key is read from the
 /// path that the folder's key file records. Fails if it cannot be read, or is the wrong key.
-pub fn open_files(data: &Path) -> Result<FileCipher> {
+pub fn open_file_cipher(data: &Path) -> Result<FileCipher> {
     let Some(file) = KeyFile::read(data)? else { return Ok(FileCipher::plain()) };
     let path = file.root_key_file().with_context(|| {
         format!(

@@ -92,27 +92,27 @@ pub struct StoreArgs {
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?.with_timeout(APPLY_TIMEOUT);
     let response = client.get(PATH).await?;
-    let status: SettingsStatus = response.read()?;
+    let status: SettingsStatus = response.parse()?;
     let current = status.version;
     let mut pushed = None;
-    let (mut files, deletes, reason, storing) = match command {
+    let (mut files, deletes, reason, store_args) = match command {
         Command::Status => return remote.print(&response, describe),
         Command::Pull { folder, merge: true, .. } => return merge(client, &folder, &status).await,
         Command::Pull { folder, at, rule, .. } => return pull(client, &folder, &status, at, &rule).await,
-        Command::Push { folder, delete, force, store: storing } => {
+        Command::Push { folder, delete, force, store: store_args } => {
             let files = collect::read_folder(&folder)?;
             pushed = Some((folder, force));
-            (files, delete, String::new(), storing)
+            (files, delete, String::new(), store_args)
         }
-        Command::Rollback { to, store: storing } => {
+        Command::Rollback { to, store: store_args } => {
             let to = to.unwrap_or(current.saturating_sub(1));
             ensure!(to > 0, "there is no earlier version");
-            (fetch_version(client, to).await?, true, format!("rollback to version {to}"), storing)
+            (fetch_version(client, to).await?, true, format!("rollback to version {to}"), store_args)
         }
-        Command::Import { from, store: storing } => {
+        Command::Import { from, store: store_args } => {
             ensure!(current == 0, "the cluster stores its settings already: `holdfast settings pull` writes them out");
             let path = with_query("/v1/settings/node-files", [("from", (!from.is_empty()).then(|| from.join(",")))]);
-            (client.read::<SettingsFiles>(&path).await?.files, true, "import".into(), storing)
+            (client.read::<SettingsFiles>(&path).await?.files, true, "import".into(), store_args)
         }
     };
     // A first push would silently replace the backups and sinks of the nodes' files.
@@ -129,15 +129,20 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     if let Some((folder, false)) = &pushed {
         refuse_outdated(client, folder, &status, &old, files.keys().chain(&delete).collect()).await?;
     }
-    let folder = pushed.map(|(folder, _)| folder).filter(|_| !storing.plan);
-    let change =
-        SettingsChange { base: Some(current), files, delete, reason: storing.reason.unwrap_or(reason), dry_run: true };
+    let folder = pushed.map(|(folder, _)| folder).filter(|_| !store_args.plan);
+    let change = SettingsChange {
+        base: Some(current),
+        files,
+        delete,
+        reason: store_args.reason.unwrap_or(reason),
+        dry_run: true,
+    };
     let checked = client.patch(PATH, &change).await?;
-    let SettingsChanged { changes, diff, unchecked, .. } = checked.read()?;
+    let SettingsChanged { changes, diff, unchecked, .. } = checked.parse()?;
     if !unchecked.is_empty() {
         eprintln!("These nodes do not respond, and have not checked it: {}", show::comma_list(unchecked));
     }
-    if changes.is_empty() || storing.plan {
+    if changes.is_empty() || store_args.plan {
         folder.inspect(|folder| base_version::write(folder, &status, current));
         return remote.print(&checked, |_: SettingsChanged| {
             if changes.is_empty() {
@@ -148,7 +153,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         });
     }
     eprintln!("{}", show::join_lines(changes));
-    storing.confirmation.confirm("Store these changes?")?;
+    store_args.confirmation.confirm("Store these changes?")?;
     store(remote, client, SettingsChange { dry_run: false, ..change }, folder.as_deref()).await
 }
 
@@ -197,7 +202,7 @@ async fn base_files(client: &Client, status: &SettingsStatus, version: u64) -> R
 /// Stores a change, and waits until the nodes run it. `folder` is the one that it comes from.
 pub async fn store(remote: &Remote, client: &Client, change: SettingsChange, folder: Option<&Path>) -> Result<()> {
     let response: Response = client.patch(PATH, &change).await?;
-    let SettingsChanged { version, changes, .. } = response.read()?;
+    let SettingsChanged { version, changes, .. } = response.parse()?;
     let deadline = Instant::now() + APPLY_TIMEOUT;
     let nodes = loop {
         let status: SettingsStatus = client.read(PATH).await?;
@@ -242,7 +247,7 @@ async fn pull(
         files.entry(format!("rules/{name}")).or_insert_with(|| text.to_owned());
         eprintln!("{rule} is in {}.", folder.join("rules").join(name).display());
     }
-    files.iter().try_for_each(|(name, text)| write(&path_in(folder, name)?, Some(text)))?;
+    files.iter().try_for_each(|(name, text)| write_or_delete(&path_in(folder, name)?, Some(text)))?;
     // With `--at`, the user means to undo the versions that exist now.
     base_version::write(folder, status, status.version);
     eprintln!("Version {version} is in {}.", folder.display());
@@ -268,11 +273,11 @@ async fn merge(client: &Client, folder: &Path, status: &SettingsStatus) -> Resul
         if mine.is_some() && ![base.get(name), theirs].contains(&mine.as_ref()) {
             let saved = path.with_added_extension("mine");
             ensure!(!saved.exists(), "{} is in the way: merge and delete it first", saved.display());
-            write(&saved, mine.as_ref())?;
+            write_or_delete(&saved, mine.as_ref())?;
             conflicts.push(name);
         }
         if mine.as_ref() != theirs {
-            write(&path, theirs)?;
+            write_or_delete(&path, theirs)?;
         }
     }
     base_version::write(folder, status, status.version);
@@ -291,7 +296,7 @@ fn path_in(folder: &Path, name: &str) -> Result<PathBuf> {
 }
 
 /// Writes a file, or without a text deletes it.
-fn write(path: &Path, text: Option<&String>) -> Result<()> {
+fn write_or_delete(path: &Path, text: Option<&String>) -> Result<()> {
     let written = match text {
         Some(text) => path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(path, text)),
         None => fs::remove_file(path),

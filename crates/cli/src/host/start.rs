@@ -9,7 +9,7 @@ use pipeline::gate::{ExposureGateState, Gate};
 use std::path::{Path, PathBuf};
 
 /// The exit status of a node that was removed or has diverged (`EX_CONFIG`). The systemd unit does not restart it.
-const EXIT_BARRED: i32 = 78;
+const EXIT_NO_RESTART: i32 = 78;
 
 /// The configuration of a node.
 #[derive(Args)]
@@ -85,11 +85,11 @@ impl StartArgs {
             secrets: self.bootstrap.as_deref(),
         };
         let result = run(&self.node.config, flags, |_| {});
-        let is_barred =
+        let must_not_restart =
             |error: &&anyhow::Error| error.is::<leaving::RemovedError>() || error.is::<diverged::DivergedError>();
-        if let Some(reason) = result.as_ref().err().filter(is_barred) {
+        if let Some(reason) = result.as_ref().err().filter(must_not_restart) {
             eprintln!("holdfast: {reason:#}");
-            std::process::exit(EXIT_BARRED);
+            std::process::exit(EXIT_NO_RESTART);
         }
         result
     }
@@ -109,7 +109,7 @@ pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepar
             }
             let mut prepared = PreparedStart::read(config, cluster, flags)?;
             adjust(&mut prepared);
-            host::run(prepared, gate, runtimes.threads()).await
+            host::run(prepared, gate, runtimes.handles()).await
         };
         let result: anyhow::Result<()> = running.await;
         if let Err(error) = &result {

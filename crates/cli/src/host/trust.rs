@@ -75,7 +75,7 @@ pub(crate) async fn run(remote: &Remote, command: TrustCommand) -> Result<()> {
     let response = match command {
         TrustCommand::Authorities => {
             let listing = client.get("/v1/nodes").await?;
-            let is_listed = !listing.read::<NodeList>()?.authorities.is_empty();
+            let is_listed = !listing.parse::<NodeList>()?.authorities.is_empty();
             ensure!(is_listed, "the cluster is not adopted, so its only authority is that of ca.pem");
             return remote.print(&listing, |listing: NodeList| listing.authorities.concat().trim_end().to_owned());
         }

@@ -215,7 +215,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::List(list) => {
             let response = client.get(&list.path(remote.json)).await?;
             if !remote.json {
-                seen::remember(&response.read::<IncidentList>()?.incidents);
+                seen::remember(&response.parse::<IncidentList>()?.incidents);
             }
             remote.print(&response, |response: IncidentList| {
                 match response.incidents.is_empty() && list.omits_closed() {
@@ -224,74 +224,94 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
                 }
             })
         }
-        Command::Show(one) => remote.print(&client.get(&one.path(client).await?).await?, |incident: IncidentView| {
-            seen::remember(std::slice::from_ref(&incident.summary));
-            view::describe(incident)
-        }),
-        Command::Timeline(one) => {
-            remote.print(&client.get(&(one.path(client).await? + "/timeline")).await?, view::format_timeline)
+        Command::Show(target) => {
+            remote.print(&client.get(&target.path(client).await?).await?, |incident: IncidentView| {
+                seen::remember(std::slice::from_ref(&incident.summary));
+                view::describe(incident)
+            })
         }
-        Command::Events { target: one, around, limit, full } => {
-            print_events(remote, client, &one, around, limit, full).await
+        Command::Timeline(target) => {
+            remote.print(&client.get(&(target.path(client).await? + "/timeline")).await?, view::format_timeline)
         }
-        Command::Ack { target: mut many, more } => {
-            many.also.splice(..0, more);
-            many.act(remote, client, "acknowledge", json!({})).await
+        Command::Events { target, around, limit, full } => {
+            print_events(remote, client, &target, around, limit, full).await
         }
-        Command::Assign { target: many, assignee: Some(assignee) } => {
-            many.act(remote, client, "assign", Assign { assignee }).await
+        Command::Ack { target: mut targets, more } => {
+            targets.also.splice(..0, more);
+            targets.post_action(remote, client, "acknowledge", json!({})).await
         }
-        Command::Assign { target: many, assignee: None } => many.act(remote, client, "unassign", json!({})).await,
-        Command::Comment { target: many, text } => many.act(remote, client, "comments", Comment { text }).await,
-        Command::SetStatus { target: many, status, why } => {
-            many.act(remote, client, "status", SetStatus { status: parse_enum(&status)?, why }).await
+        Command::Assign { target: targets, assignee: Some(assignee) } => {
+            targets.post_action(remote, client, "assign", Assign { assignee }).await
+        }
+        Command::Assign { target: targets, assignee: None } => {
+            targets.post_action(remote, client, "unassign", json!({})).await
+        }
+        Command::Comment { target: targets, text } => {
+            targets.post_action(remote, client, "comments", Comment { text }).await
+        }
+        Command::SetStatus { target: targets, status, why } => {
+            targets.post_action(remote, client, "status", SetStatus { status: parse_enum(&status)?, why }).await
         }
         // `auto` is no value of the API: it becomes `None`, which clears the manual setting.
-        Command::SetSeverity { target: many, severity, why } => {
-            many.act(remote, client, "severity", SetSeverity { severity: parse_enum(&severity).ok(), why }).await
+        Command::SetSeverity { target: targets, severity, why } => {
+            targets
+                .post_action(remote, client, "severity", SetSeverity { severity: parse_enum(&severity).ok(), why })
+                .await
         }
-        Command::SetPriority { target: many, priority, why } => {
-            many.act(remote, client, "priority", SetPriority { priority: parse_enum(&priority).ok(), why }).await
+        Command::SetPriority { target: targets, priority, why } => {
+            targets
+                .post_action(remote, client, "priority", SetPriority { priority: parse_enum(&priority).ok(), why })
+                .await
         }
-        Command::Merge { target: one, others: mut incidents, why } => {
+        Command::Merge { target, others: mut incidents, why } => {
             for id in &mut incidents {
                 *id = resolve_incident_id(client, id).await?;
             }
-            one.act(remote, client, "merge", Merge { incidents, why }).await
+            target.post_action(remote, client, "merge", Merge { incidents, why }).await
         }
-        Command::Split { target: one, mut alerts, why } => {
-            let incident: IncidentView = client.read(&one.path(client).await?).await?;
+        Command::Split { target, mut alerts, why } => {
+            let incident: IncidentView = client.read(&target.path(client).await?).await?;
             for alert in alerts.iter_mut().filter(|alert| alert.len() < ALERT_ID_CHARACTERS) {
-                *alert = complete_id("alert", alert, incident.alerts.iter().map(|one| one.id.clone()))?;
+                *alert = complete_id("alert", alert, incident.alerts.iter().map(|target| target.id.clone()))?;
             }
-            one.act(remote, client, "split", Split { alerts, why }).await
+            target.post_action(remote, client, "split", Split { alerts, why }).await
         }
-        Command::Undo { target: one, change, why } => one.act(remote, client, "undo", Undo { change, why }).await,
+        Command::Undo { target, change, why } => target.post_action(remote, client, "undo", Undo { change, why }).await,
         Command::Deadline(command) => run_deadline(remote, client, command).await,
-        Command::PostMortem { target: one, text } => one.act(remote, client, "post-mortem", Comment { text }).await,
-        Command::Close { target: many, cause, actions, verdict } => {
+        Command::PostMortem { target, text } => {
+            target.post_action(remote, client, "post-mortem", Comment { text }).await
+        }
+        Command::Close { target: targets, cause, actions, verdict } => {
             ensure!(
                 cause.is_some()
-                    || client.read::<IncidentView>(&many.target.path(client).await?).await?.post_mortem.is_some(),
+                    || client.read::<IncidentView>(&targets.target.path(client).await?).await?.post_mortem.is_some(),
                 "closing needs --cause and --actions, or a post-mortem"
             );
             let verdict = verdict.as_deref().map(parse_enum).transpose()?;
-            many.act(remote, client, "close", Close { cause, actions, verdict }).await
+            targets.post_action(remote, client, "close", Close { cause, actions, verdict }).await
         }
     }
 }
 
 async fn run_deadline(remote: &Remote, client: &Client, command: DeadlineCommand) -> Result<()> {
     match command {
-        DeadlineCommand::Start { target: one, deadline: DeadlineArgs { clock, subject }, aware, limit_hours } => {
-            one.act(remote, client, "clocks", StartDeadline { clock, subject, aware_ms: aware, limit_hours, why: None })
+        DeadlineCommand::Start { target, deadline: DeadlineArgs { clock, subject }, aware, limit_hours } => {
+            target
+                .post_action(
+                    remote,
+                    client,
+                    "clocks",
+                    StartDeadline { clock, subject, aware_ms: aware, limit_hours, why: None },
+                )
                 .await
         }
-        DeadlineCommand::Met { target: one, deadline: DeadlineArgs { clock, subject }, reference, at } => {
-            one.act(remote, client, "clocks/met", MeetDeadline { clock, subject, at_ms: at, reference }).await
+        DeadlineCommand::Met { target, deadline: DeadlineArgs { clock, subject }, reference, at } => {
+            target
+                .post_action(remote, client, "clocks/met", MeetDeadline { clock, subject, at_ms: at, reference })
+                .await
         }
-        DeadlineCommand::Stop { target: one, deadline: DeadlineArgs { clock, subject }, why } => {
-            one.act(remote, client, "clocks/stopped", StopDeadline { clock, subject, why }).await
+        DeadlineCommand::Stop { target, deadline: DeadlineArgs { clock, subject }, why } => {
+            target.post_action(remote, client, "clocks/stopped", StopDeadline { clock, subject, why }).await
         }
     }
 }

@@ -80,7 +80,7 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
                 let id = resolve_incident_id(&client, &id)
                     .await
                     .with_context(|| format!("no mute's id begins with '{id}'"))?;
-                return IncidentArg { id }.act(remote, &client, "unsuppress", json!({})).await;
+                return IncidentArg { id }.post_action(remote, &client, "unsuppress", json!({})).await;
             };
             let id = show::complete_id("mute", &id, mutes.iter().map(|mute| mute.id.clone()))?;
             client.delete(&format!("/v1/mutes/{id}")).await?;

@@ -58,7 +58,7 @@ pub async fn run(soc: &SocArgs) -> anyhow::Result<()> {
     let client = soc.remote.connect().await?.discover().await;
     let state = SocState::new(client.me().await?.user.login);
     let client = client.with_nodes(&node_urls(&client).await?)?.with_timeout(TIMEOUT);
-    let mut app = SocApp { client, state, cached: (String::new(), None) };
+    let mut app = SocApp { client, state, cached_path_and_etag: (String::new(), None) };
     if soc.once {
         if let Some(id) = &soc.incident {
             let id = resolve_incident_id(&app.client, id).await?;
@@ -85,7 +85,7 @@ struct SocApp {
     client: Client,
     state: SocState,
     /// The path of the last list, and the entity tag of its response.
-    cached: (String, Option<String>),
+    cached_path_and_etag: (String, Option<String>),
 }
 
 /// The requests that reload the screen: the list at `path`, unless it still has `etag`, and the incident `open_id`.
@@ -132,7 +132,7 @@ impl RefreshRequest {
             });
         };
         let search = EventSearch { wait_ms: Some(TIMEOUT.as_millis() as u64 / 2), ..search };
-        let JobView { rows, notes, .. } = self.client.post("/v1/events/search", &search).await?.read()?;
+        let JobView { rows, notes, .. } = self.client.post("/v1/events/search", &search).await?.parse()?;
         Ok(SurroundingEvents { rows, notes })
     }
 }
@@ -226,13 +226,19 @@ impl SocApp {
 
     fn new_refresh(&mut self) -> RefreshRequest {
         let path = self.state.list_path();
-        if self.cached.0 != path {
-            self.cached = (path.clone(), None);
+        if self.cached_path_and_etag.0 != path {
+            self.cached_path_and_etag = (path.clone(), None);
         }
         let open_id = self.state.open.as_ref().map(|open_id| open_id.id.clone());
         let searches_events =
             self.state.tab == Tab::Events && self.state.open.as_ref().is_some_and(|open_id| open_id.events.is_none());
-        RefreshRequest { client: self.client.clone(), path, etag: self.cached.1.clone(), open_id, searches_events }
+        RefreshRequest {
+            client: self.client.clone(),
+            path,
+            etag: self.cached_path_and_etag.1.clone(),
+            open_id,
+            searches_events,
+        }
     }
 
     /// Handles a result. After a failed request, the old data stays on the screen with its age and the error.
@@ -244,7 +250,7 @@ impl SocApp {
                 // The user may have changed the filter or opened another incident meanwhile; such results are dropped.
                 if let Some((list, etag)) = data.list.filter(|_| path == self.state.list_path()) {
                     self.state.set_list(list);
-                    self.cached.1 = etag;
+                    self.cached_path_and_etag.1 = etag;
                 }
                 if let Some(fetched) = data.open
                     && let Some(open) = self.state.open.as_mut().filter(|open| open.id == fetched.id)

@@ -46,9 +46,15 @@ impl IncidentArg {
     }
 
     /// Posts an action, and prints the changed incident.
-    pub async fn act(&self, remote: &Remote, client: &Client, action: &str, body: impl Serialize) -> Result<()> {
+    pub async fn post_action(
+        &self,
+        remote: &Remote,
+        client: &Client,
+        action: &str,
+        body: impl Serialize,
+    ) -> Result<()> {
         let response = client.post(&format!("{}/{action}", self.path(client).await?), &body).await?;
-        remember_own_change(action, &[response.read::<IncidentView>()?.summary]);
+        remember_own_change(action, &[response.parse::<IncidentView>()?.summary]);
         remote.print(&response, |after: IncidentView| {
             format!("{}\n{}", format_last_change(&after), format_table(&[after.summary], 0))
         })
@@ -57,7 +63,13 @@ impl IncidentArg {
 
 impl IncidentsArgs {
     /// Posts an action to each incident. Prints those that were changed, and fails if any were not.
-    pub async fn act(&self, remote: &Remote, client: &Client, action: &str, body: impl Serialize) -> Result<()> {
+    pub async fn post_action(
+        &self,
+        remote: &Remote,
+        client: &Client,
+        action: &str,
+        body: impl Serialize,
+    ) -> Result<()> {
         let mut ids = vec![resolve_incident_id(client, &self.target.id).await?];
         for id in &self.also {
             ids.push(resolve_incident_id(client, id).await?);
@@ -78,7 +90,7 @@ impl IncidentsArgs {
         let mut distinct = BTreeSet::new();
         ids.retain(|id| distinct.insert(id.clone()));
         if let [id] = ids.as_slice() {
-            return IncidentArg { id: id.clone() }.act(remote, client, action, body).await;
+            return IncidentArg { id: id.clone() }.post_action(remote, client, action, body).await;
         }
         let mut changed_json = Vec::new();
         let mut failed = Vec::new();
@@ -88,7 +100,7 @@ impl IncidentsArgs {
                 Err(error) => failed.push(format!("{error:#}")),
             }
         }
-        let after: Vec<IncidentView> = Response(json!(changed_json)).read()?;
+        let after: Vec<IncidentView> = Response(json!(changed_json)).parse()?;
         if let Some(note) = after.first().map(format_last_change) {
             let summaries: Vec<_> = after.into_iter().map(|incident| incident.summary).collect();
             remember_own_change(action, &summaries);
@@ -133,7 +145,7 @@ async fn refuse_if_widened(client: &Client, id: &str) -> Result<()> {
 async fn alike_incidents(client: &Client, id: &String) -> Result<(Vec<String>, Vec<String>)> {
     let list = async |path: &str| {
         let pages = client.get_pages(path, usize::MAX, |page: IncidentList| page.next).await?;
-        anyhow::Ok(pages.read::<IncidentList>()?.incidents.into_iter())
+        anyhow::Ok(pages.parse::<IncidentList>()?.incidents.into_iter())
     };
     let mut rows = list("/v1/incidents?alike=true").await?.map(|row| [vec![row.id], row.alike].concat());
     let row = rows.find(|row| row.contains(id)).unwrap_or_default();

@@ -95,23 +95,23 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
                 with_query("/v1/tickets?limit=200", [("incident", incident), ("queue", queue), ("state", state)]);
             return remote.print(&client.get(&path).await?, format_list);
         }
-        Command::Show(one) => client.get(&one.path(client).await?).await?,
+        Command::Show(target) => client.get(&target.path(client).await?).await?,
         Command::Create { incident, queue, title, description, fields } => {
             let new = NewTicket { incident: resolve_incident_id(client, &incident).await?, queue, title, description };
             let created = client.post("/v1/tickets", &new).await?;
             if fields.is_empty() {
                 return remote.print(&created, describe);
             }
-            let path = format!("/v1/tickets/{}", created.read::<TicketView>()?.id);
+            let path = format!("/v1/tickets/{}", created.parse::<TicketView>()?.id);
             client.patch(&path, &ChangeTicket { fields: field_changes(fields), ..Default::default() }).await?
         }
-        Command::Change(ChangeTicketArgs { target: one, title, state, fields, comment, link, unlink }) => {
+        Command::Change(ChangeTicketArgs { target, title, state, fields, comment, link, unlink }) => {
             let change =
                 ChangeTicket { title, state, fields: field_changes(fields), comment, link, unlink, retry: false };
-            client.patch(&one.path(client).await?, &change).await?
+            client.patch(&target.path(client).await?, &change).await?
         }
-        Command::Retry(one) => {
-            client.patch(&one.path(client).await?, &ChangeTicket { retry: true, ..Default::default() }).await?
+        Command::Retry(target) => {
+            client.patch(&target.path(client).await?, &ChangeTicket { retry: true, ..Default::default() }).await?
         }
     };
     remote.print(&response, describe)

@@ -266,7 +266,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn repeated_events_fold_into_one_line() {
+    fn incident_timeline_collapses_repeated_events_into_one_line() {
         let event = |text| json!({"kind": "event", "time_ms": 0, "text": text, "entities": [], "alerts": []});
         let moments = ["Ann failed on port 1", "ANN failed on port 2", "Ann logged in"].map(event);
         let output =

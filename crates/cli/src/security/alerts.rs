@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_become_query_parameters() {
+    fn alert_list_filters_become_query_parameters() {
         let parse = |arguments: &[&str]| Arguments::try_parse_from(["x"].iter().chain(arguments));
         let arguments = ["--since", "1h", "--entity", "user:ann b", "--superseded", "--severity", "high"];
         let list = parse(&arguments).unwrap().list;

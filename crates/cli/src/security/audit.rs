@@ -163,7 +163,7 @@ async fn verify_details(
     let path = format!("/v1/audit/verification?wait_ms={}", REPORT_INTERVAL.as_millis());
     loop {
         let response = client.get(&path).await?;
-        let details: AuditVerification = response.read()?;
+        let details: AuditVerification = response.parse()?;
         if details.complete {
             return Ok((details, response.0));
         }

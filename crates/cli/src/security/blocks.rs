@@ -74,7 +74,7 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::Lift { address, tenant } => {
             let lifted = client.delete(&path(&format!("/{address}"), tenant)).await;
             let others = match client.get(&path("", Some("*".into()))).await {
-                Ok(all_lists) => all_lists.read::<BlockList>()?.blocks,
+                Ok(all_lists) => all_lists.parse::<BlockList>()?.blocks,
                 Err(_) => Vec::new(),
             };
             if let Some(name) =

@@ -81,7 +81,8 @@ fn format_status(DetectionStatus { region, node, rules, shards, tenants }: Detec
     let count = rules.rules;
     let correlations = rules.correlations;
     let set = short_id(&rules.set);
-    let head = format!("{node} of region {region} has loaded {count} rules and {correlations} correlations ({set}).");
+    let summary =
+        format!("{node} of region {region} has loaded {count} rules and {correlations} correlations ({set}).");
     let header =
         ["shard", "node", "rules", "set", "phase", "events", "alerts", "held", "keys", "late spans", "backlog"];
     let notes: String = shards.iter().flat_map(shard_notes).map(|note| format!("\n{}", sanitise(&note))).collect();
@@ -91,7 +92,7 @@ fn format_status(DetectionStatus { region, node, rules, shards, tenants }: Detec
     };
     let quotas =
         show::section("Quotas", ["tenant", "rules", "own", "alerts per rule and hour"], tenants.iter().map(tenant));
-    format!("{}\n{}{notes}{quotas}", sanitise(&head), show::table(header, shards.iter().map(shard_row)))
+    format!("{}\n{}{notes}{quotas}", sanitise(&summary), show::table(header, shards.iter().map(shard_row)))
 }
 
 fn shard_row(status: &ShardStatus) -> [String; 11] {
@@ -166,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sources_show_shares_and_inactive_rules() {
+    fn detection_sources_output_shows_parse_rates_and_inactive_rules() {
         let response = serde_json::json!({
             "region": "eu", "unreached": ["eu-3"],
             "sources": [{"tenant": "acme", "source": "pbx", "node": "eu-1", "events": 200, "understood": 110,
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn status_reports_every_anomaly() {
+    fn detection_status_output_shows_every_shard_anomaly() {
         let response = serde_json::json!({
             "region": "eu", "node": "eu-1",
             "rules": {"set": "0011223344", "rules": 2, "correlations": 1},

@@ -2,7 +2,7 @@
 
 use super::searches;
 use crate::connection::{Client, Remote, with_query};
-use crate::host::root_key::open_files;
+use crate::host::root_key::open_file_cipher;
 use crate::terminal::show::{self, cells, now_ms, parse_span};
 use anyhow::{Context as _, Result, bail, ensure};
 use archive::LocalArchive;
@@ -122,7 +122,7 @@ pub async fn run(command: Command) -> Result<()> {
             let client = remote.connect().await?;
             let mut response =
                 searches::wait_for_job(&client, client.post("/v1/events/search", &search).await?).await?;
-            if let (None, Some(terms), 0) = (&search.tenant, &search.query, response.read::<JobView>()?.rows_matched)
+            if let (None, Some(terms), 0) = (&search.tenant, &search.query, response.parse::<JobView>()?.rows_matched)
                 && let Ok(tenant @ Some(_)) = suggest_tenant(&client, terms).await
             {
                 eprintln!(
@@ -251,7 +251,7 @@ fn check(data: &Path, json: bool) -> Result<()> {
         true
     };
     if LocalArchive::exists(&archive_folder)? {
-        report = archive::check::check(&archive_folder, &open_files(data)?, on_progress);
+        report = archive::check::check(&archive_folder, &open_file_cipher(data)?, on_progress);
     }
     recordings::archive::verify_files(&blobs, |path, size_bytes, rows| {
         report.files += 1;
@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nested_folders_are_read_only_on_request() {
+    fn hunt_reads_rule_subfolders_only_with_nested_option() {
         let folder = tempfile::tempdir().unwrap();
         let inside = folder.path().join("linux/auditd");
         std::fs::create_dir_all(&inside).unwrap();

@@ -141,7 +141,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn exception_loads_as_rule_filter() {
+    fn alert_exception_is_valid_sigma_filter() {
         let rules = "title: Failed\nname: failed\nlogsource: {product: linux, service: sshd}\n\
                      detection: {s: {x: 1}, condition: s}\n---\ntitle: Often\nname: often\ncorrelation: {type: event_count, \
                      rules: [failed], group-by: [src_endpoint.ip], timespan: 5m, condition: {gte: 3}}\n";

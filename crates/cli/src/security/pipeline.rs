@@ -1,6 +1,6 @@
 //! `holdfast pipeline`: checks, draws and tests a topology, and manages dead letters.
 
-use crate::host::root_key::open_files;
+use crate::host::root_key::open_file_cipher;
 use crate::terminal::prompt::Confirmation;
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
@@ -134,7 +134,7 @@ pub fn run(command: &Command) -> Result<()> {
                 GraphFormat::Mermaid => graph::DiagramFormat::Mermaid,
                 GraphFormat::Dot => graph::DiagramFormat::Dot,
             };
-            print!("{}", draw(&read_valid(file)?, format));
+            print!("{}", draw(&read_valid_topology(file)?, format));
             Ok(())
         }
         Command::Describe { file, exchange, events } => describe(file, exchange.as_deref(), *events),
@@ -143,7 +143,7 @@ pub fn run(command: &Command) -> Result<()> {
     }
 }
 
-fn read(file: &Path) -> Result<(Topology, Vec<TopologyFinding>)> {
+fn read_topology(file: &Path) -> Result<(Topology, Vec<TopologyFinding>)> {
     let name = file.display().to_string();
     let text = std::fs::read_to_string(file).with_context(|| name.clone())?;
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -151,8 +151,8 @@ fn read(file: &Path) -> Result<(Topology, Vec<TopologyFinding>)> {
 }
 
 /// Reads a topology. Prints its errors and fails if there are any.
-fn read_valid(file: &Path) -> Result<Topology> {
-    let (topology, findings) = read(file)?;
+fn read_valid_topology(file: &Path) -> Result<Topology> {
+    let (topology, findings) = read_topology(file)?;
     fail_on_findings(&findings)?;
     Ok(topology)
 }
@@ -165,7 +165,7 @@ fn fail_on_findings(findings: &[TopologyFinding]) -> Result<()> {
 }
 
 fn check(file: &Path, check_secrets: bool, as_json: bool) -> Result<()> {
-    let (topology, mut findings) = read(file)?;
+    let (topology, mut findings) = read_topology(file)?;
     if check_secrets && findings.is_empty() {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         findings = topology.check_secrets(&file.display().to_string(), &clock);
@@ -185,7 +185,7 @@ fn check(file: &Path, check_secrets: bool, as_json: bool) -> Result<()> {
 }
 
 fn test(file: &Path, as_json: bool) -> Result<()> {
-    let topology = read_valid(file)?;
+    let topology = read_valid_topology(file)?;
     let mut tests: Vec<(String, Vec<TopologyTest>)> = vec![(file.display().to_string(), topology.tests.clone())];
     for path in test_files(file)? {
         let name = path.display().to_string();
@@ -235,9 +235,9 @@ fn test_files(file: &Path) -> Result<Vec<PathBuf>> {
 
 fn run_dead_letters(command: &DeadLettersCommand) -> Result<()> {
     match command {
-        DeadLettersCommand::List { selection: chosen, json } => {
-            let letters = chosen.load(true)?;
-            chosen.audit_read(&letters)?;
+        DeadLettersCommand::List { selection, json } => {
+            let letters = selection.load(true)?;
+            selection.audit_read(&letters)?;
             if *json {
                 let items: Vec<_> = letters.iter().map(|(id, letter)| json!({"id": id, "letter": letter})).collect();
                 println!("{}", serde_json::to_string_pretty(&items)?);
@@ -254,24 +254,25 @@ fn run_dead_letters(command: &DeadLettersCommand) -> Result<()> {
             println!("{table}\n{} dead letters", letters.len());
             Ok(())
         }
-        DeadLettersCommand::Show { selection: chosen } => {
-            let letters = chosen.load(false)?;
-            chosen.audit_read(&letters)?;
+        DeadLettersCommand::Show { selection } => {
+            let letters = selection.load(false)?;
+            selection.audit_read(&letters)?;
             for (_, letter) in letters {
                 println!("{}", serde_json::to_string_pretty(&letter)?);
             }
             Ok(())
         }
-        DeadLettersCommand::Replay { selection: chosen } => {
-            let letters = chosen.load(false)?;
-            let count = dead_letter::replay(&chosen.folder(), &open_files(&chosen.data)?, &letters, &caller_id())?;
+        DeadLettersCommand::Replay { selection } => {
+            let letters = selection.load(false)?;
+            let count =
+                dead_letter::replay(&selection.folder(), &open_file_cipher(&selection.data)?, &letters, &caller_id())?;
             println!("{count} are replayed; {} are samples and stay", letters.len() - count);
             Ok(())
         }
-        DeadLettersCommand::Delete { selection: chosen, confirmation } => {
-            let ids: Vec<LetterId> = chosen.load(false)?.into_iter().map(|(id, _)| id).collect();
+        DeadLettersCommand::Delete { selection, confirmation } => {
+            let ids: Vec<LetterId> = selection.load(false)?.into_iter().map(|(id, _)| id).collect();
             confirmation.confirm_irreversible(&format!("Delete {} dead letters", ids.len()))?;
-            dead_letter::drop_letters(&chosen.folder(), &open_files(&chosen.data)?, &ids, &caller_id())?;
+            dead_letter::drop_letters(&selection.folder(), &open_file_cipher(&selection.data)?, &ids, &caller_id())?;
             println!("{} dropped", ids.len());
             Ok(())
         }
@@ -302,7 +303,7 @@ impl DeadLetterSelection {
     /// Leaves a note that these letters were read; the node writes it to the audit log.
     fn audit_read(&self, letters: &[(LetterId, DeadLetter)]) -> Result<()> {
         let folder = self.folder();
-        dead_letter::record_view(&folder, &open_files(&self.data)?, letters, &caller_id())
+        dead_letter::record_view(&folder, &open_file_cipher(&self.data)?, letters, &caller_id())
             .with_context(|| format!("{}: cannot record the read for the audit log", folder.display()))
     }
 
@@ -314,7 +315,7 @@ impl DeadLetterSelection {
         }
         let folder = self.folder();
         let (mut letters, unreadable) =
-            dead_letter::list(&folder, &open_files(&self.data)?).with_context(|| folder.display().to_string())?;
+            dead_letter::list(&folder, &open_file_cipher(&self.data)?).with_context(|| folder.display().to_string())?;
         if unreadable > 0 {
             eprintln!("holdfast: {unreadable} lines cannot be read");
         }

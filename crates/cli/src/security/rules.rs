@@ -122,7 +122,7 @@ fn check(rules: &RulesArgs, events: Option<&Path>, format: EventFormat) -> Resul
                 }
                 FindingKind::NeverFed => "never fires: too few of its rules ever match".to_owned(),
                 FindingKind::EmptyBounds => "never fires: no number is within its bounds".to_owned(),
-                FindingKind::OddAlias { message: why } => why.clone(),
+                FindingKind::OddAlias { message } => message.clone(),
                 FindingKind::NarrowsNothing => "narrows no rule".to_owned(),
                 FindingKind::EvaluatedAlways => "slow: it is evaluated for every event of its log source".to_owned(),
             };

@@ -74,7 +74,7 @@ async fn fetch_page(client: &Client, id: &str, after: usize) -> Result<Response>
 pub(super) async fn wait_for_job(client: &Client, mut response: Response) -> Result<Response> {
     let bar =
         ProgressBar::new(0).with_style(ProgressStyle::with_template("{bar:30} {pos}/{len} files, {msg} [{elapsed}]")?);
-    while let job @ JobView { state: JobState::Running, .. } = response.read()? {
+    while let job @ JobView { state: JobState::Running, .. } = response.parse()? {
         bar.set_length(job.files_total);
         bar.set_position(job.files_done);
         bar.set_message(format!("{} read, {} found", job.rows_read, job.rows_matched));
@@ -96,12 +96,12 @@ pub(super) async fn wait_for_job(client: &Client, mut response: Response) -> Res
 /// Waits for a job, and prints all pages of its result. With `full`, long texts are not shortened.
 pub async fn print_result(remote: &Remote, client: &Client, started: Response, full: bool) -> Result<()> {
     let mut response = wait_for_job(client, started).await?;
-    let mut job: JobView = response.read()?;
+    let mut job: JobView = response.parse()?;
     ensure!(job.state == JobState::Done, "{}: {}", to_text(&job.state), to_text(&job.problem));
     let mut rows = std::mem::take(&mut job.rows);
     while let Some(after) = job.next {
         response = fetch_page(client, &job.id, after).await?;
-        job = response.read()?;
+        job = response.parse()?;
         rows.append(&mut job.rows);
     }
     if remote.json {
@@ -111,7 +111,7 @@ pub async fn print_result(remote: &Remote, client: &Client, started: Response, f
     let count = rows.len();
     let columns = job.columns.iter().map(String::as_str).collect::<Vec<_>>();
     if job.kind == "hunt" {
-        println!("{}", format_alerts(&Response(rows.into()).read::<Vec<Alert>>().context("the alerts of the hunt")?));
+        println!("{}", format_alerts(&Response(rows.into()).parse::<Vec<Alert>>().context("the alerts of the hunt")?));
     } else if COLUMNS.iter().all(|column| columns.contains(column)) {
         // A search by terms returns every column; only the most useful ones are shown.
         rows.iter_mut().for_each(|row| row["message"] = event_message(row).into());
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_characters_in_events_are_removed() {
+    fn control_characters_in_search_results_are_removed() {
         let row = serde_json::json!({"message": "a\u{1b}[2Jb"});
         assert!(!format_rows(&["message"], &[row], false).contains('\u{1b}'));
     }

@@ -193,7 +193,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn entities_are_named_and_empty_columns_dropped() {
+    fn entity_names_are_summarised_and_sparse_table_drops_empty_columns() {
         let first = |name: &str| json!({"entity": name, "events": 2});
         let entities = [
             json!({"kind": "user", "count": 14, "first": [first("user:root"), first("user:ann")], "others": true}),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn past_deadline_is_overdue() {
+    fn time_left_shows_past_deadline_as_overdue() {
         assert_eq!(time_left(5_000, 0), "in 5s");
         assert_eq!(time_left(0, 5_000), "OVERDUE 5s");
         assert_eq!(time_left(None, 5_000), "");
@@ -228,7 +228,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parsers_never_panic(text in "\\PC{0,30}") {
+        fn duration_and_time_parsers_never_panic(text in "\\PC{0,30}") {
             let _ = (parse_span(&text), parse_time(&text), sanitise(&text));
         }
     }

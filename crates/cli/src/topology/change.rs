@@ -41,14 +41,14 @@ pub async fn run_change(
     // The other nodes must be known before the one that responds now is removed.
     let client = client.discover().await;
     let response = fetch_plan(&client, &change).await?;
-    let first_plan: TopologyPlan = response.read()?;
+    let first_plan: TopologyPlan = response.parse()?;
     if options.plan || first_plan.steps.is_empty() {
         return remote.print(&response, |plan: TopologyPlan| view::format_plan(&plan));
     }
     let (planned_epoch, started) = start_change(remote, &client, &change, first_plan, options).await?;
     // The id of a change is the epoch at which it started, and it may have ended already. If the command repeats a
     // waiting change, the id is from before the plan.
-    let TopologyView { running, finished, .. } = started.read()?;
+    let TopologyView { running, finished, .. } = started.parse()?;
     let ids = running.iter().chain(&finished).map(|entry| entry.id);
     let id = ids
         .clone()
@@ -62,7 +62,7 @@ pub async fn run_change(
     }
     progress::print_status(remote, &format!("Change {id} {state}. It goes on if this command ends."));
     let response = progress::follow(remote, &client, |view| progress::has_ended(view, id)).await?;
-    let ended = response.read::<TopologyView>()?.finished.into_iter().find(|entry| entry.id == id);
+    let ended = response.parse::<TopologyView>()?.finished.into_iter().find(|entry| entry.id == id);
     let ended = ended.with_context(|| format!("change {id} has ended long ago: the audit log says how"))?;
     ensure!(!ended.cancelled, "change {id} was cancelled");
     remote.print(&response, |_: TopologyView| sanitise(&format!("Done: {}.", ended.title)))
@@ -105,7 +105,7 @@ async fn start_change(
         };
         if may_have_started {
             let response = progress::follow(remote, client, |_| true).await?;
-            let TopologyView { running, finished, .. } = response.read()?;
+            let TopologyView { running, finished, .. } = response.parse()?;
             if running
                 .iter()
                 .chain(&finished)
@@ -114,7 +114,7 @@ async fn start_change(
                 return Ok((current.epoch, response));
             }
         }
-        let next: TopologyPlan = fetch_plan(client, change).await?.read()?;
+        let next: TopologyPlan = fetch_plan(client, change).await?.parse()?;
         if next.epoch == current.epoch {
             return Err(conflict);
         }

@@ -37,7 +37,7 @@ pub(super) async fn follow(
     loop {
         match client.explain_old_release(client.get("/v1/topology").await).await {
             Ok(response) => {
-                let topology: TopologyView = response.read()?;
+                let topology: TopologyView = response.parse()?;
                 if is_done(&topology) {
                     return Ok(response);
                 }

@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn field_conditions_escape_values() {
+    fn find_builder_produces_escaped_and_parenthesised_filter_text() {
         let find = Find::from("a > 1").field("b", "x\"*").field("c", 2).field("d", Value::Null);
         assert_eq!(find.filter_text(), r#"a > 1 AND b = "x\"\\*" AND c = 2 AND d = null"#);
         assert_eq!(Find::from("a = 1 OR a = 2").field("b", 3).filter_text(), "(a = 1 OR a = 2) AND b = 3");

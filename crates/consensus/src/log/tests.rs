@@ -38,7 +38,7 @@ async fn assert_damaged_at(writes: Vec<LogWrite>, expected_index: u64) {
 }
 
 #[tokio::test]
-async fn open_rejects_damaged_log() {
+async fn opening_damaged_raft_log_fails() {
     let group = GROUP;
     let append = |index, bytes| LogWrite::Append { group, entries: vec![(index, bytes)] };
     let committed = |index| LogWrite::Meta { group, key: COMMITTED_KEY, value: codec::encode(&log_id(2, index)) };
@@ -54,7 +54,7 @@ async fn open_rejects_damaged_log() {
 }
 
 #[tokio::test]
-async fn purge_position_hides_undeleted_entries() {
+async fn raft_log_ignores_leftover_entries_before_purge_position() {
     let engine = MemoryEngine::auto_sync();
     store_with(&engine, (0..10).map(|index| entry(2, index, 5)).collect()).await;
     let purged = LogWrite::Meta { group: GROUP, key: PURGED_KEY, value: codec::encode(&log_id(2, 6)) };
@@ -64,7 +64,7 @@ async fn purge_position_hides_undeleted_entries() {
 }
 
 #[tokio::test]
-async fn purge_limit_counts_bytes_not_entries() {
+async fn raft_log_retention_is_measured_in_bytes() {
     let engine = MemoryEngine::auto_sync();
     let mark_bytes = MARK_INTERVAL_BYTES as usize;
     let mut store = store_with(&engine, (0..1_000).map(|index| entry(1, index, 10)).collect()).await;
@@ -79,7 +79,7 @@ async fn purge_limit_counts_bytes_not_entries() {
 }
 
 #[tokio::test]
-async fn eviction_during_read_skips_no_entry() {
+async fn cache_eviction_during_raft_log_read_skips_no_entry() {
     let engine = MemoryEngine::auto_sync();
     let large_entry = |index| entry(1, index, CACHE_BYTES_MAX / 3);
     let mut store = store_with(&engine, (0..5).map(large_entry).collect()).await;
@@ -100,7 +100,7 @@ async fn eviction_during_read_skips_no_entry() {
 }
 
 #[tokio::test]
-async fn cached_and_stored_entries_read_identically() {
+async fn raft_log_returns_same_entries_from_cache_and_disk() {
     let engine = MemoryEngine::new();
     let sizes = [10, CACHE_BYTES_MAX / 2, 10, CACHE_BYTES_MAX / 2, 10, APPEND_BYTES_MAX, 10, 10];
     let entries: Vec<Entry> = sizes.iter().zip(0..).map(|(size_bytes, index)| entry(1, index, *size_bytes)).collect();

@@ -25,7 +25,7 @@ async fn nodes_apply_same_commands_in_same_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn propose_rejects_follower_and_oversized_command() {
+async fn proposal_fails_on_follower_or_with_oversized_command() {
     let cluster = TestCluster::with_three_nodes(2).await;
     let leader = cluster.leader().await;
     for (number, member) in &cluster.running {
@@ -55,7 +55,7 @@ async fn wait_log_applied_covers_acknowledged_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failover_is_fast_and_loses_nothing() {
+async fn raft_leader_failover_is_fast_and_loses_no_writes() {
     for seed in 10..15 {
         let mut cluster = TestCluster::with_three_nodes(seed).await;
         for number in 0..50 {
@@ -183,7 +183,7 @@ async fn interrupted_snapshot_is_resent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn learner_gets_fresh_snapshot_with_progress() {
+async fn learner_receives_fresh_snapshot_and_leader_reports_progress() {
     let mut cluster = TestCluster::new(15);
     cluster.bootstrap(&[1, 2, 3]).await;
     for number in 0..60 {
@@ -244,7 +244,7 @@ async fn leadership_returns_to_snapshot_sender() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn snapshot_completes_after_sender_crash_or_transfer() {
+async fn snapshot_completes_after_sender_crash_or_leadership_transfer() {
     let (mut cluster, first) = start_slow_snapshot().await;
     cluster.crash(first).await;
     let second = cluster.leader().await;
@@ -315,7 +315,7 @@ async fn reconnected_node_does_not_trigger_election() {
 
 // Invariant (topology): Without a majority no node reports a leader.
 #[tokio::test(start_paused = true)]
-async fn no_live_leader_without_majority() {
+async fn no_node_reports_live_leader_without_majority() {
     let cluster = TestCluster::with_three_nodes(12).await;
     cluster.write("before").await;
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -361,7 +361,7 @@ impl NetworkConditions for LossyNetwork {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reordered_appends_apply_in_order() {
+async fn appends_reordered_by_network_are_applied_in_order() {
     for seed in 40..44 {
         let cluster = TestCluster::with_three_nodes(seed).await;
         cluster.network.set_conditions(LossyNetwork);
@@ -383,7 +383,7 @@ async fn reordered_appends_apply_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damaged_log_prevents_start() {
+async fn damaged_log_prevents_raft_group_from_starting() {
     let mut cluster = TestCluster::with_three_nodes(11).await;
     for number in 0..20 {
         cluster.write(format!("{number}")).await;
@@ -413,13 +413,13 @@ async fn full_disk_stops_group_with_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn vote_for_other_node_is_refused() {
+async fn vote_request_in_name_of_other_node_is_refused() {
     let cluster = TestCluster::with_three_nodes(12).await;
     let leader = cluster.leader().await;
     let follower = if leader == 1 { 2 } else { 1 };
     // A fourth node with a valid certificate replays another node's message.
     let group = cluster.running[&follower].group.clone();
-    let stranger = cluster.network.join(peer(4));
+    let non_member = cluster.network.join(peer(4));
     let before = group.status().term;
     let vote = |name: u64| {
         // Version, group, request 1 (vote): vote {term 99, voted for `name`, not committed}, no log, forced.
@@ -428,15 +428,15 @@ async fn vote_for_other_node_is_refused() {
         Bytes::from(bytes)
     };
     let timeout = Duration::from_millis(100);
-    let refused = stranger.call(node(follower), Service::Raft, vote(leader), timeout).await;
+    let refused = non_member.call(node(follower), Service::Raft, vote(leader), timeout).await;
     assert_eq!(refused, Err(LinkError::Refused(node(follower))));
     assert_eq!(group.status().term, before);
     // The same message in its own name is accepted: only the name was wrong.
-    assert!(stranger.call(node(follower), Service::Raft, vote(4), timeout).await.is_ok());
+    assert!(non_member.call(node(follower), Service::Raft, vote(4), timeout).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn repeated_initialize_has_no_effect() {
+async fn initializing_existing_raft_group_has_no_effect() {
     let mut cluster = TestCluster::with_three_nodes(13).await;
     cluster.write("one").await;
     cluster.crash(1).await;
@@ -448,7 +448,7 @@ async fn repeated_initialize_has_no_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_agree_on_multi_thread_runtime() {
+async fn raft_replicas_converge_when_using_multi_thread_runtime() {
     let mut cluster = TestCluster::new(14);
     // Real time on a busy machine: a leader that gets no CPU for a second must remain the leader.
     cluster.options = |node| GroupOptions {
@@ -495,7 +495,7 @@ async fn record_trace(seed: u64) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn same_seed_gives_same_run() {
+async fn raft_simulation_is_deterministic_for_same_seed() {
     let first = record_trace(77).await;
     assert_eq!(record_trace(77).await, first);
     assert_ne!(record_trace(78).await, first);

@@ -31,7 +31,7 @@ async fn active_leader(cluster: &TestCluster) -> RaftGroup {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_joins_do_not_undo_each_other() {
+async fn concurrent_voter_additions_do_not_undo_each_other() {
     let mut cluster = TestCluster::with_three_nodes(1).await;
     let leader = active_leader(&cluster).await;
     let slower = spawn_promotion(&leader, 4);

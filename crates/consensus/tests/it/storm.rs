@@ -123,7 +123,7 @@ async fn acknowledged_writes_survive_random_faults() {
 
 /// An artificial bug, which is openraft's default, shows that the storm can detect lost writes.
 #[tokio::test(start_paused = true)]
-async fn storm_detects_leader_restored_without_election() {
+async fn fault_injection_detects_leader_resuming_without_election() {
     for seed in 100..120 {
         let planted = |node| GroupOptions { defect: consensus::defects::LEADER_RESTORED.into(), ..fast_options(node) };
         if run_storm(seed, planted).await.is_err() {

@@ -241,7 +241,7 @@ fn check_protected_zone(ctx: &AssessmentContext<'_>) -> Finding {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn shipped_analysis_passes_lint() {
+    fn built_in_business_impact_analysis_passes_lint() {
         let errors = super::records::lint(include_str!("../../../../cluster/bia.toml")).err();
         assert_eq!(errors, None);
     }

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn real_report_meets_its_targets() {
+    fn recorded_drill_report_meets_its_recovery_targets() {
         let report = parse_drill_report(REAL_REPORT.as_bytes()).unwrap();
         assert_eq!((report.scenario.as_str(), report.runs, report.rto_ms), ("region-kill", 1, 1_000));
         let view = evaluate_drill(report.clone(), Some(&Bia::parse(BIA).unwrap()));
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn void_or_failed_runs_fail_drill() {
+    fn drill_with_void_or_failed_run_does_not_pass() {
         assert!(edited_report(|_| {}).is_passed());
         for verdict in ["void", "unproven", "breached"] {
             assert!(!edited_report(|report| report["runs"][0]["verdict"] = verdict.into()).is_passed(), "{verdict}");
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn analysis_targets_override_drill_targets() {
+    fn drill_is_judged_against_current_bia_targets() {
         let bia = Bia::parse(BIA).unwrap();
         let slow = edited_report(|report| report["runs"][0]["healing"]["outage_ms"] = 15_001.into());
         assert!(slow.is_passed() && !evaluate_drill(slow.clone(), Some(&bia)).is_met);
@@ -147,13 +147,13 @@ mod tests {
     }
 
     #[test]
-    fn markdown_report_is_rejected_with_advice() {
+    fn markdown_drill_report_is_rejected_with_advice() {
         assert!(parse_drill_report(b"# Drill").unwrap_err().contains("line 1 column 1; expected the file"));
     }
 
     proptest! {
         #[test]
-        fn damaged_reports_never_panic(offset in 0..REAL_REPORT.len(), inserted in proptest::collection::vec(any::<u8>(), 0..20)) {
+        fn drill_report_parser_never_panics_on_corrupted_input(offset in 0..REAL_REPORT.len(), inserted in proptest::collection::vec(any::<u8>(), 0..20)) {
             let _ = parse_drill_report(&[&REAL_REPORT.as_bytes()[..offset], &inserted[..], &REAL_REPORT.as_bytes()[offset..]].concat());
         }
     }

@@ -71,7 +71,7 @@ fn collect_person(collector: &mut DeadlineCollector<'_>, account: &Account, prof
         let is_critical = due_ms <= collector.now_ms.saturating_add(WARNING_MS)
             && control.is_strict(account.tenant)
             && control.accounts_in(account.tenant).any(|other| is_owned(other));
-        collector.add_expiry(Deadline { concerned: vec![id], is_critical, ..deadline });
+        collector.add_expiry(Deadline { also_notified: vec![id], is_critical, ..deadline });
     }
     if !account.grants.is_empty() && !other_administrators.is_empty() {
         let due_ms = profile.reviewed_ms.unwrap_or(policy.since_ms).saturating_add(REVIEW_INTERVAL_MS);
@@ -113,7 +113,7 @@ fn collect_service_account(
         let deadline = collector.new_deadline("owner", task, now_ms);
         let audit_event = Some(DeadlineAuditEvent::Orphan(resource.clone()));
         collector.add_task(Deadline {
-            concerned: concerned.clone(),
+            also_notified: concerned.clone(),
             is_critical: true,
             audit_event,
             ..deadline.with_command(&actors, command)
@@ -135,7 +135,7 @@ fn collect_service_account(
         // A service account has no password, so `password_set_ms` is the time of its creation.
         let deadline = deadline.with_period(service_account.expires_ms.saturating_sub(profile.password_set_ms));
         let audit_event = Some(DeadlineAuditEvent::Secret(resource.clone()));
-        collector.add_expiry(Deadline { concerned: concerned.clone(), is_critical: true, audit_event, ..deadline });
+        collector.add_expiry(Deadline { also_notified: concerned.clone(), is_critical: true, audit_event, ..deadline });
     }
     if is_unexpired {
         let task = format!("keep or revoke the service account {name}");
@@ -143,7 +143,7 @@ fn collect_service_account(
         let command = format!("holdfast access reviews keep {name}");
         let audit_event = DeadlineAuditEvent::Review { resource, grace_ms: GRACE_MS };
         collector.add_task(Deadline {
-            concerned,
+            also_notified: concerned,
             audit_event: Some(audit_event),
             ..deadline.with_command(&actors, command)
         });
@@ -198,7 +198,11 @@ fn collect_grant_expiry(collector: &mut DeadlineCollector<'_>, account: &Account
         let item = collector.new_deadline("grant", format!("renew {subject}"), until_ms);
         item.with_command(&[requester], format!("holdfast access request {group} {options}"))
     };
-    collector.add_expiry(Deadline { concerned: vec![requester, account.id], is_critical, ..item.with_period(span_ms) });
+    collector.add_expiry(Deadline {
+        also_notified: vec![requester, account.id],
+        is_critical,
+        ..item.with_period(span_ms)
+    });
 }
 
 fn collect_request(collector: &mut DeadlineCollector<'_>, account: &Account, grant: &AccessGrant) {
@@ -261,7 +265,7 @@ fn collect_last_administrator(collector: &mut DeadlineCollector<'_>, account: &A
     let warning_ms = cause.warning_ms;
     collector.add_task(Deadline {
         warning_ms,
-        concerned: collector.platform_administrators(),
+        also_notified: collector.platform_administrators(),
         is_critical: true,
         ..deadline
     });
@@ -286,7 +290,7 @@ fn collect_proposals(collector: &mut DeadlineCollector<'_>) {
             let task = format!("repeat, as {author}, the approved command of `holdfast proposals show {id}`");
             collector.new_deadline("proposal", task, proposal.expires_ms())
         };
-        collector.add_task(Deadline { concerned: vec![proposal.author], ..item });
+        collector.add_task(Deadline { also_notified: vec![proposal.author], ..item });
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) struct Deadline {
     /// The people who may run the command.
     pub actors: Vec<UserId>,
     /// The other accounts that are notified, whatever their roles and their tenant.
-    pub concerned: Vec<UserId>,
+    pub also_notified: Vec<UserId>,
     /// Whether missing it stops a service, or leaves a tenant without somebody whom it needs.
     pub is_critical: bool,
     pub audit_event: Option<DeadlineAuditEvent>,
@@ -60,8 +60,11 @@ impl Deadline {
         Self { actors: actors.to_vec(), command: Some(command.into()), ..self }
     }
 
-    pub(super) fn with_signature(self, act: InboxAction, id: &dyn Display, region: Option<&str>) -> Self {
-        Self { signature: Some(InboxSignature { act, id: id.to_string(), region: region.map(str::to_owned) }), ..self }
+    pub(super) fn with_signature(self, action: InboxAction, id: &dyn Display, region: Option<&str>) -> Self {
+        Self {
+            signature: Some(InboxSignature { act: action, id: id.to_string(), region: region.map(str::to_owned) }),
+            ..self
+        }
     }
 
     pub(super) fn warning_start_ms(&self) -> u64 {
@@ -115,7 +118,7 @@ impl<'a> DeadlineCollector<'a> {
             warning_ms: WARNING_MS,
             command: None,
             actors: Vec::new(),
-            concerned: Vec::new(),
+            also_notified: Vec::new(),
             is_critical: false,
             audit_event: None,
             signature: None,

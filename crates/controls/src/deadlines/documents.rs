@@ -30,7 +30,7 @@ pub(super) fn collect(collector: &mut DeadlineCollector<'_>) {
             if item.topic.is_some() { evidence_deadline(collector, &item) } else { entry_deadline(collector, &item) };
         // An owner attests an entry without any role, but signs no visits.
         let may_act = item.topic.is_some_and(|topic| topic != ENTRY_REVIEW);
-        (if may_act { &mut deadline.actors } else { &mut deadline.concerned }).extend(owner.map(|owner| owner.id));
+        (if may_act { &mut deadline.actors } else { &mut deadline.also_notified }).extend(owner.map(|owner| owner.id));
         let is_critical = CRITICAL_KINDS.contains(&content.kind.as_str())
             && (item.topic.is_none() || content.kind == kind::RECIPIENT);
         collector.add_task(Deadline {
@@ -159,7 +159,7 @@ mod tests {
     use model::register::{EntryContent, Evidence};
 
     #[test]
-    fn erasure_step_precedes_closing() {
+    fn erasure_request_suggests_find_then_erase_then_close() {
         let command = |steps: &[&str]| {
             let content =
                 EntryContent { fields: [("right".to_owned(), "erasure".to_owned())].into(), ..EntryContent::default() };

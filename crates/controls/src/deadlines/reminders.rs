@@ -177,7 +177,7 @@ pub fn due_notifications(node: &Node) -> ApiResult<Vec<Notification>> {
     };
     for deadline in deadlines.iter().filter(needs_notification).filter(|deadline| deadline.warning_start_ms() <= now_ms)
     {
-        for user in BTreeSet::from_iter(deadline.actors.iter().chain(&deadline.concerned)) {
+        for user in BTreeSet::from_iter(deadline.actors.iter().chain(&deadline.also_notified)) {
             groups.entry((*user, deadline.tenant, deadline.kind, deadline.due_ms / DAY_MS)).or_default().push(deadline);
         }
     }
@@ -226,7 +226,7 @@ mod tests {
     use model::{Tenant, TenantId};
 
     #[test]
-    fn reminders_group_by_stage_and_skip_probe_tenant() {
+    fn deadline_reminders_are_grouped_by_stage_and_skip_probe_tenant() {
         let mut control = ControlState::default();
         let mut register = Register::default();
         let id = TenantId::new(5);

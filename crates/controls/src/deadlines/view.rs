@@ -97,7 +97,7 @@ pub async fn deadline_lines(node: &Arc<Node>, requester: &Requester) -> ApiResul
     deadlines.retain(|deadline| {
         sees_all && deadline.tenant == session_tenant
             || deadline.actors.contains(&user)
-            || deadline.concerned.contains(&user)
+            || deadline.also_notified.contains(&user)
     });
     let other_tenants: BTreeSet<TenantId> =
         deadlines.iter().map(|deadline| deadline.tenant).filter(|tenant| *tenant != session_tenant).collect();
@@ -121,7 +121,7 @@ pub async fn deadline_lines(node: &Arc<Node>, requester: &Requester) -> ApiResul
             is_urgent,
             command: None,
         };
-        let Deadline { kind, actors, concerned, .. } = &deadline;
+        let Deadline { kind, actors, also_notified: concerned, .. } = &deadline;
         if actors.contains(&user) && deadline.warning_start_ms() <= now_ms && lines.len() < COMMANDS_MAX {
             lines.push(DeadlineLine { command: deadline.command, ..line });
         } else {

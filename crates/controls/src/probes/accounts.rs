@@ -38,9 +38,9 @@ pub(super) enum ActorKind {
     /// Nobody has confirmed the identity, so the approved request is never granted.
     Unverified,
     /// The NDA expired after the grant.
-    NoNda,
-    Unacknowledged,
-    Unprotected,
+    ExpiredNda,
+    PolicyNotAcknowledged,
+    UnprotectedDevice,
     /// The grant was revoked, and the session is from before that.
     Revoked,
     Leaver,
@@ -69,9 +69,9 @@ pub(super) static ACTORS: [ProbeActor; 21] = [
     },
     ProbeActor { name: "candidate", kind: ActorKind::Waiting(WorkflowStage::Signed), access_request: SUPPORT_REQUEST },
     ProbeActor { name: "unverified", kind: ActorKind::Unverified, access_request: SUPPORT_REQUEST },
-    ProbeActor { name: "no-nda", kind: ActorKind::NoNda, access_request: SUPPORT_REQUEST },
-    ProbeActor { name: "unacknowledged", kind: ActorKind::Unacknowledged, access_request: SUPPORT_REQUEST },
-    ProbeActor { name: "unprotected", kind: ActorKind::Unprotected, access_request: SUPPORT_REQUEST },
+    ProbeActor { name: "no-nda", kind: ActorKind::ExpiredNda, access_request: SUPPORT_REQUEST },
+    ProbeActor { name: "unacknowledged", kind: ActorKind::PolicyNotAcknowledged, access_request: SUPPORT_REQUEST },
+    ProbeActor { name: "unprotected", kind: ActorKind::UnprotectedDevice, access_request: SUPPORT_REQUEST },
     ProbeActor { name: "revoked", kind: ActorKind::Revoked, access_request: SUPPORT_REQUEST },
     ProbeActor { name: "leaver", kind: ActorKind::Leaver, access_request: SUPPORT_REQUEST },
     ProbeActor { name: "first-login", kind: ActorKind::FirstLogin, access_request: SUPPORT_REQUEST },

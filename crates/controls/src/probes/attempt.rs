@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn expected_refusal_passes_and_success_fails() {
+    fn probe_step_passes_on_expected_refusal_and_fails_on_success() {
         let step = ProbeStep { refused: Some(403), problem: Some("not-instructed".into()), ..ProbeStep::default() };
         assert_eq!(check_state(&step, 403, "not-instructed"), Passed);
         assert_eq!([200, 204, 304].map(|status| check_state(&step, status, "")), [Failed; 3]);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn error_response_does_not_pass_absence_check() {
+    fn error_response_does_not_pass_probe_check_for_absent_text() {
         let step = ProbeStep { lacks: Some("card".into()), contains: Some("number".into()), ..ProbeStep::default() };
         assert_eq!(check_state(&step, 200, "number"), Passed);
         assert_eq!(check_state(&step, 200, "number card"), Failed);

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partly_plain_file_fails() {
+    fn partly_unencrypted_canary_file_is_rejected() {
         let plain = STANDARD.decode(content()).unwrap();
         assert!(check_encrypted(&plain[7..107]).is_err());
         assert_eq!(check_encrypted(&plain.iter().map(|byte| !byte).collect::<Vec<u8>>()), Ok(()));

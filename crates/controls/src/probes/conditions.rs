@@ -172,7 +172,7 @@ fn check_access_policy(control: &ControlState, tenant: TenantId, now_ms: u64) ->
     if !policy.offices.values().flatten().any(|term| term.covers(now_ms) && is_enabled(term.holder)) {
         return Finding::failed("nobody holds the office of CIO or CTO");
     }
-    if control.has_had_grants() && control.administrators(tenant, now_ms).next().is_none() {
+    if control.was_grants_safeguard_enabled() && control.administrators(tenant, now_ms).next().is_none() {
         return Finding::failed("no administrator is left");
     }
     match policy.groups.values().filter(|group| !is_enabled(group.owner)).count() {
@@ -332,7 +332,7 @@ mod tests {
     const ACME: TenantId = TenantId::new(5);
 
     #[test]
-    fn strict_mode_passes_only_after_set_up() {
+    fn strict_mode_check_passes_only_once_approvers_are_set_up() {
         let mut control = ControlState::default();
         assert_eq!(check_strict_mode(&control, ACME).state, Failed);
         control.strict_modes.insert(TenantId::PLATFORM, StrictMode { is_enabled: true, ..StrictMode::default() });
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn access_policy_requires_office_and_attestations() {
+    fn access_policy_checks_require_cio_or_cto_and_attestations() {
         let mut control = ControlState::default();
         assert_eq!(
             [check_access_policy(&control, ACME, 0).state, check_attestation(&control, ACME, "nda", 0).state],
@@ -357,17 +357,17 @@ mod tests {
             emergency_hours: 0,
         };
         let groups = [("calls".to_owned(), group)].into();
-        let needed = ["identity".to_owned()].into();
+        let required_attestations = ["identity".to_owned()].into();
         control
             .access
             .policies
-            .insert(ACME, Arc::new(AccessPolicy { groups, required_attestations: needed, ..Default::default() }));
+            .insert(ACME, Arc::new(AccessPolicy { groups, required_attestations, ..Default::default() }));
         assert_eq!(check_access_policy(&control, ACME, 0), Finding::failed("nobody holds the office of CIO or CTO"));
         assert_eq!(["identity", "nda"].map(|name| check_attestation(&control, ACME, name, 0).state), [Passed, Failed]);
     }
 
     #[test]
-    fn log_review_requires_recent_signature_per_region() {
+    fn log_review_check_requires_recent_signature_per_region() {
         let mut control = ControlState::default();
         let kind = LogKind::FailedLogins;
         let regions = [(RegionId::new(1), "eu"), (RegionId::new(2), "us")];

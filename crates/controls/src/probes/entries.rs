@@ -37,7 +37,7 @@ pub(super) fn pending_changes(accounts: &ProbeAccounts, regions: &str) -> Vec<Re
     if changes.is_empty() {
         for actor in human_actors() {
             let device = (kind::DEVICE, actor.name);
-            let is_passed = actor.kind != ActorKind::Unprotected;
+            let is_passed = actor.kind != ActorKind::UnprotectedDevice;
             changes.extend(
                 DEVICE_TOPICS.into_iter().filter_map(|topic| evidence_change(accounts, device, topic, is_passed)),
             );
@@ -131,14 +131,14 @@ fn acknowledgement_changes(accounts: &ProbeAccounts) -> Option<Vec<RegisterChang
     for actor in human_actors() {
         let user = accounts.id(actor.name)?;
         let until_ms = policy.acknowledged_until(user);
-        if actor.kind == ActorKind::Unacknowledged && until_ms > 0 {
+        if actor.kind == ActorKind::PolicyNotAcknowledged && until_ms > 0 {
             // Only a new version voids an acknowledgement.
             return Some(vec![
                 RegisterChange::Close(policy.content.key()),
                 RegisterChange::Put(policy.content.clone()),
             ]);
         }
-        if actor.kind != ActorKind::Unacknowledged && until_ms < accounts.now_ms + RENEWAL_MS {
+        if actor.kind != ActorKind::PolicyNotAcknowledged && until_ms < accounts.now_ms + RENEWAL_MS {
             changes.push(RegisterChange::Acknowledge(policy.content.key(), policy.version, user));
         }
     }

@@ -217,10 +217,10 @@ impl ProbeFixture<'_> {
             REQUIRED_ATTESTATIONS.into_iter().filter(|name| actor.kind != ActorKind::Unverified || *name != "identity")
         {
             // A grant needs the NDA, which therefore expires only afterwards.
-            let has_expired = actor.kind == ActorKind::NoNda && name == "nda" && self.is_granted(actor);
-            let how = "Made up for the probes.".to_owned();
+            let has_expired = actor.kind == ActorKind::ExpiredNda && name == "nda" && self.is_granted(actor);
+            let evidence = "Made up for the probes.".to_owned();
             let until_ms = has_expired.then_some(DAY_MS);
-            profile.attestations.insert(name.to_owned(), Attestation { evidence: how, until_ms });
+            profile.attestations.insert(name.to_owned(), Attestation { evidence, until_ms });
         }
         Some((account, profile))
     }

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_embedded_and_names_are_unique() {
+    fn all_probe_files_are_embedded_and_probe_names_are_unique() {
         assert_eq!(std::fs::read_dir("../../cluster/controls/probes").unwrap().count(), FILES.len());
         for probe in all_probes() {
             assert!(std::ptr::eq(find_probe(&probe.name).unwrap(), probe), "duplicate probe {}", probe.name);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn description_includes_expected_responses() {
+    fn probe_description_includes_expected_responses() {
         let steps = "{as = 'agent', request = 'GET /a', expect = 200, lacks = 'card', keep = {id = '/id'}},
             {as = 'agent', request = 'GET /a/{id}', from = 'other', refused = 401, problem = 'session-ip-mismatch'}";
         assert_eq!(
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_probe_reports_step_and_reason() {
+    fn invalid_probe_is_rejected_with_step_and_reason() {
         for (step, reason) in [
             ("as = 'carol', request = 'GET /a', refused = 403", "step 1: there is no actor 'carol'"),
             ("as = 'agent', request = 'GET /{id}', refused = 403", "step 1: there is no value for {id}"),
@@ -233,14 +233,14 @@ mod tests {
     }
 
     #[test]
-    fn expansion_preserves_json_braces() {
+    fn placeholder_expansion_preserves_json_braces() {
         let expanded = expand_placeholders(r#"{"a": {"b": "x{run}"}, "c": {run}, "d": {}}"#, |_| Some("7".into()));
         assert_eq!(expanded.unwrap(), r#"{"a": {"b": "x7"}, "c": 7, "d": {}}"#);
     }
 
     proptest! {
         #[test]
-        fn arbitrary_text_round_trips_without_panic(text in "[{}a:é\" ]{0,20}|.*") {
+        fn probe_parser_and_placeholder_expansion_handle_arbitrary_text(text in "[{}a:é\" ]{0,20}|.*") {
             let _ = (parse(&text), parse_with_steps(&text));
             prop_assert_eq!(expand_placeholders(&text, |name| Some(["{", name, "}"].concat())), Ok(text.clone()));
         }

@@ -52,8 +52,8 @@ pub fn format_day(ms: u64) -> String {
 
 /// Splits a text into its date and its time of day as `HH:MM:SS`.
 fn split_date_time(text: &str) -> Option<(&str, String)> {
-    let Some((head, _)) = text.split_once(':') else { return Some((text, "00:00:00".to_owned())) };
-    let date = head.trim_end_matches(|character: char| character.is_ascii_digit());
+    let Some((before_colon, _)) = text.split_once(':') else { return Some((text, "00:00:00".to_owned())) };
+    let date = before_colon.trim_end_matches(|character: char| character.is_ascii_digit());
     let time = text[date.len()..].trim_end_matches("UTC").trim();
     let time = TIME_FORMATS.iter().find_map(|format| Time::strptime(format, time).ok())?;
     Some((date.strip_suffix('T').unwrap_or(date), time.to_string()))
@@ -110,7 +110,7 @@ mod tests {
     const DAY_START_MS: u64 = 1_797_552_000_000;
 
     #[test]
-    fn common_formats_parse_to_same_day() {
+    fn date_parser_accepts_common_formats() {
         let numeric = ["2026-12-18", "2026/12/18", "18.12.2026", "18. 12. 2026", "18/12/2026", " 12/18/2026 "];
         for text in numeric.into_iter().chain(["18 Dec 2026", "18-DEC-2026", "18-Dec-26", "December 18, 2026"]) {
             assert_eq!(parse(text, None), Ok(DAY_START_MS), "{text}");
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn ambiguous_date_requires_order() {
+    fn ambiguous_date_requires_explicit_day_month_order() {
         assert!(parse("01/02/2027", None).unwrap_err().contains("--dates day-first"));
         assert_eq!(parse("01/02/2027", Some(DateOrder::DayFirst)).map(format_day).unwrap(), "2027-02-01");
         assert_eq!(parse("01/02/2027", Some(DateOrder::MonthFirst)).map(format_day).unwrap(), "2027-01-02");
@@ -133,12 +133,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_text_never_panics(text in "[0-9TZ:./, ä-]{0,24}|.{0,24}") {
+        fn date_parser_never_panics_on_arbitrary_text(text in "[0-9TZ:./, ä-]{0,24}|.{0,24}") {
             let _ = parse(&text, None);
         }
 
         #[test]
-        fn formatted_day_round_trips(days in 0..100_000_u64) {
+        fn formatted_day_round_trips_through_date_parser(days in 0..100_000_u64) {
             prop_assert_eq!(parse(&format_day(days * 24 * HOUR_MS), None), Ok(days * 24 * HOUR_MS));
         }
     }

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_and_evidence_are_due_before_expiry() {
+    fn register_entries_and_evidence_become_due_before_they_expire() {
         let mut register = Register::default();
         register.insert(test_entry("device", 100, "patches", &[0, 10]));
         register.insert(test_entry(ENQUIRY, 1, ANSWER, &[0]));
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn evidence_uses_current_freshness_of_topic() {
+    fn evidence_expiry_is_capped_by_current_maximum_age_of_topic() {
         let mut register = Register::default();
         register.insert(test_entry("device", 100, "encryption", &[0]));
         assert_eq!(due_items(&register, 6 * DAY_MS)[0].due_ms, 7 * DAY_MS);

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn user_cannot_clear_own_device_failure() {
+    fn user_cannot_clear_failed_evidence_of_own_device() {
         let mut device = RegisterEntry::default();
         device.content.fields.insert("user".into(), "ann".into());
         let mut attest = |by: &str, is_passed| {

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_reject_thousands_separators() {
+    fn register_number_parser_rejects_thousands_separators() {
         assert_eq!(["18.5", "18,5", "−4"].map(parse_number), [Ok(18.5), Ok(18.5), Ok(-4.0)]);
         assert!(parse_number("1,000").unwrap_err().contains("two ways"));
         for text in ["NaN", "inf", "1.000,5", "warm"] {
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_single_line_without_control_characters() {
+    fn normalise_line_joins_lines_and_rejects_control_characters() {
         assert_eq!(normalise_line(" a\r\n b\u{a0}c ").unwrap(), "a b c");
         assert!(normalise_line("a\u{1b}[2J").is_err() && normalise_line(&"a".repeat(TEXT_CHARACTERS_MAX + 1)).is_err());
     }

@@ -40,7 +40,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn reports_with_failures_are_rejected() {
+    fn release_test_reports_with_failures_are_rejected() {
         let ok = "test result: ok. 12 passed; 0 failed; 1 ignored\r\n";
         assert_eq!(count_passed_tests(&ok.repeat(2)), Ok(24));
         assert_eq!(count_passed_tests("test result: FAILED. 3 passed; 2 failed").unwrap_err(), "2 tests have failed");
@@ -53,7 +53,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_text_never_passes_with_zero_tests(text in "(<testcase |<!\\[CDATA\\[|\\]\\]>|test result: | passed|[0-9]{1,20}|\\PC){0,20}") {
+        fn release_test_report_never_passes_with_zero_tests(text in "(<testcase |<!\\[CDATA\\[|\\]\\]>|test result: | passed|[0-9]{1,20}|\\PC){0,20}") {
             prop_assert_ne!(count_passed_tests(&text), Ok(0));
         }
     }

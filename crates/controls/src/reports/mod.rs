@@ -93,10 +93,10 @@ impl Reports {
         tenant: Option<&Tenant>,
         period_ms: Range<u64>,
     ) -> ApiResult<String> {
-        let dossier = || ReportData::collect(&self.node, &self.assessor, tenant, period_ms.clone());
+        let collect_data = || ReportData::collect(&self.node, &self.assessor, tenant, period_ms.clone());
         let assessment = || self.assessor.assess(tenant);
         Ok(match format {
-            ControlsExport::Report => report::render_report(&dossier()?, report::PREVIEW_PROOF),
+            ControlsExport::Report => report::render_report(&collect_data()?, report::PREVIEW_PROOF),
             ControlsExport::Soa => soa::render_statement(&assessment()?),
             ControlsExport::Article30 => {
                 let is_sample = report_data::has_samples(&self.node.control(), tenant);
@@ -105,8 +105,8 @@ impl Reports {
             }
             ControlsExport::OscalCatalog => oscal::catalog(&assessment()?),
             ControlsExport::OscalComponentDefinition => oscal::component_definition(&assessment()?),
-            ControlsExport::OscalAssessmentResults => oscal::assessment_results(&dossier()?),
-            ControlsExport::Evidence => evidence::bundle_content(&self.node, reader, tenant, &dossier()?)?,
+            ControlsExport::OscalAssessmentResults => oscal::assessment_results(&collect_data()?),
+            ControlsExport::Evidence => evidence::bundle_content(&self.node, reader, tenant, &collect_data()?)?,
             ControlsExport::Key => format!("{}\n", witness::cosigner_key(&self.node)?),
         })
     }
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn period_defaults_to_quarter_and_excludes_future() {
+    fn report_period_defaults_to_last_quarter_and_excludes_future() {
         let now_ms = 2 * DEFAULT_PERIOD_MS;
         assert_eq!(resolve_period(None, None, now_ms).ok(), Some(DEFAULT_PERIOD_MS + 1..now_ms + 1));
         assert_eq!(resolve_period(Some(5), Some(3 * DEFAULT_PERIOD_MS), now_ms).ok(), Some(5..now_ms + 1));

@@ -187,13 +187,13 @@ mod tests {
     use crate::reports::report_data::sample_data;
 
     #[test]
-    fn uuids_match_python_uuid5() {
+    fn oscal_uuids_match_python_uuid5() {
         // Python: uuid.uuid5(uuid.NAMESPACE_URL, "urn:holdfast:oscal:plan")
         assert_eq!(name_uuid("plan"), "c9e9c957-879c-547d-b7a9-2afebc3d60fc");
     }
 
     #[test]
-    fn accepted_risks_and_attestations_are_not_overstated() {
+    fn oscal_results_do_not_overstate_accepted_risks_or_attestations() {
         let document: Value = serde_json::from_str(&assessment_results(&sample_data("<b>"))).unwrap();
         let result = &document["assessment-results"]["results"][0];
         assert_eq!(result["findings"][0]["target"]["status"]["state"], "not-satisfied");

@@ -365,14 +365,14 @@ mod tests {
     use crate::reports::report_data::sample_data;
 
     #[test]
-    fn user_text_is_escaped() {
+    fn html_report_escapes_user_text() {
         let page = render_report(&sample_data("<script>\"&\u{1b}`<i>`"), PREVIEW_PROOF);
         assert!(page.contains("&lt;script&gt;&quot;&amp; <code>&lt;i&gt;</code>"));
         assert!(!page.contains("<script") && !page.contains("<i>") && !page.contains('\u{1b}'));
     }
 
     #[test]
-    fn unassessed_time_collapses_to_one_row() {
+    fn html_report_shows_unassessed_time_as_one_row() {
         let mut data = sample_data("Doors lock.");
         let gap = MeasureGap { detail: "site: no evidence of `fire`".into(), ..data.gaps[0].clone() };
         let unassessed_gap = |id: &str| MeasureGap { id: id.into(), detail: NOT_ASSESSED.into(), ..gap.clone() };
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_attestations_and_samples_are_labelled() {
+    fn html_report_labels_gaps_attestations_and_sample_data() {
         let mut data = sample_data("Doors");
         let page = render_report(&data, PREVIEW_PROOF);
         for part in ["1970-01-01 00:01", "still open", "still overdue", "attested · owner", "attested, not enforced"] {

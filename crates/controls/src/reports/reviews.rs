@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn backdated_site_review_stays_missed() {
+    fn backdated_site_review_is_still_reported_as_missed() {
         let review = |dated: u64, arrived: u64| Evidence {
             topic: ENTRY_REVIEW.into(),
             dated_ms: dated * DAY_MS,
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn consecutive_reminders_form_one_missed_review() {
+    fn consecutive_overdue_reminders_count_as_one_missed_review() {
         let mut reminders = OverduePeriods::default();
         for (day, is_open) in [(1, false), (2, false), (3, false), (20, false), (21, true)] {
             reminders.add((Some("acme".into()), Some("access/1".into()), Some("late".into())), day * DAY_MS, is_open);

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cells_never_become_formulas() {
+    fn report_csv_escapes_spreadsheet_formulas() {
         for (text, expected) in [
             ("Müller, \"A\"\nB-C", "\"Müller, \"\"A\"\"\nB-C\""),
             ("=1+1", "\"'=1+1\""),
@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn sample_rows_are_marked() {
+    fn report_csv_marks_rows_of_sample_company() {
         let rows = || vec![vec!["1".to_owned()]];
         assert_eq!(render_csv(&["a"], rows(), false), "\u{feff}\"a\"\r\n\"1\"\r\n");
         assert_eq!(

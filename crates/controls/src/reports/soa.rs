@@ -91,7 +91,7 @@ mod tests {
     use crate::reports::report_data::sample_data;
 
     #[test]
-    fn catalogue_names_only_annex_a_controls() {
+    fn measure_catalogue_references_only_valid_iso_27001_controls() {
         let ids: BTreeSet<String> = annex_controls().map(|(id, _)| id).collect();
         assert_eq!(ids.len(), 93);
         for (_, measure) in crate::catalogue::all_measures() {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn control_takes_worst_state_of_its_measures() {
+    fn iso_control_takes_worst_state_of_its_measures() {
         let mut assessment = sample_data("Doors").assessment;
         assessment.measures.push(MeasureView { state: MeasureState::Satisfied, ..assessment.measures[0].clone() });
         let covered = control_row(&assessment, "A.7.2".into(), "physical");

@@ -161,7 +161,7 @@ mod tests {
     use audit::merkle::{leaf_hash, node_hash};
 
     #[test]
-    fn forks_and_rollbacks_are_detected() {
+    fn witness_detects_audit_log_forks_and_rollbacks() {
         let [first, second, other] = [b"a", b"b", b"c"].map(|leaf| leaf_hash(leaf));
         let last =
             CountersignedCheckpoint { history: (0, 0), size: 1, root: first, note: String::new(), is_disputed: false };

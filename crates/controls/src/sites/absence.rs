@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn absence_covers_only_disabled_periods() {
+    fn account_counts_as_absent_only_while_it_was_disabled() {
         let mut absences = Absences::default();
         absences.start_period("ann", 10);
         absences.end_period("ann", 20);

@@ -312,7 +312,7 @@ fn check_disposal(ctx: &AssessmentContext<'_>) -> Finding {
 fn check_erased_keys(ctx: &AssessmentContext<'_>) -> Finding {
     let control = ctx.control;
     let is_old = |at_ms: u64| at_ms.saturating_add(KEY_DESTRUCTION_MS_MAX) <= ctx.now_ms;
-    let pending = control.erasures_with_keys();
+    let pending = control.erasures_awaiting_key_destruction();
     if pending.iter().filter_map(|id| control.erasures.get(id)?.ended_ms).any(is_old) {
         return Finding::failed("keys that opened erased data still exist after 30 days");
     }

@@ -22,7 +22,7 @@ const REVOCATION_MS_MAX: u64 = HOUR_MS;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GrantState {
     NotYet,
-    Held,
+    Active,
     /// It ended or was suspended at this time, in Unix milliseconds.
     Ended(u64),
 }
@@ -66,12 +66,12 @@ pub(super) fn find_entry<'a>(register: &'a Register, kind: &str, id: &str) -> Op
 fn grant_state(grant: &AccessGrant, at_ms: u64) -> GrantState {
     let steps = grant.steps.iter().filter(|step| step.at_ms <= at_ms);
     let replayed = steps.fold(GrantState::NotYet, |state, step| match (step.action.as_str(), state) {
-        ("grant" | "take" | "resume", _) => GrantState::Held,
-        ("suspend" | "revoke", GrantState::Held) => GrantState::Ended(step.at_ms),
+        ("grant" | "take" | "resume", _) => GrantState::Active,
+        ("suspend" | "revoke", GrantState::Active) => GrantState::Ended(step.at_ms),
         _ => state,
     });
     let until_ms = grant.request.until_ms;
-    if replayed == GrantState::Held && until_ms <= at_ms { GrantState::Ended(until_ms) } else { replayed }
+    if replayed == GrantState::Active && until_ms <= at_ms { GrantState::Ended(until_ms) } else { replayed }
 }
 
 impl<'a> Roster<'a> {
@@ -97,8 +97,8 @@ impl<'a> Roster<'a> {
     /// Returns the state of a grant, which counts only while its holder has the attestations that the policy needs.
     fn effective_grant_state(self, grant: &AccessGrant, at_ms: u64) -> GrantState {
         match grant_state(grant, at_ms) {
-            GrantState::Held => {
-                self.control.unattested_since(grant.user, at_ms).map_or(GrantState::Held, GrantState::Ended)
+            GrantState::Active => {
+                self.control.unattested_since(grant.user, at_ms).map_or(GrantState::Active, GrantState::Ended)
             }
             other => other,
         }
@@ -149,7 +149,7 @@ impl<'a> Roster<'a> {
     fn check_grants(self, site: &RegisterEntry, person: &Account, at_ms: u64) -> (VisitVerdict, Option<u64>) {
         let grants = self.control.access.for_user(person.id).filter(|grant| grant.request.group == site.field("group"));
         let held: Vec<_> =
-            grants.filter(|grant| self.effective_grant_state(grant, at_ms) == GrantState::Held).collect();
+            grants.filter(|grant| self.effective_grant_state(grant, at_ms) == GrantState::Active).collect();
         match held.iter().find(|grant| purpose_opens_site(site, grant)) {
             Some(grant) => (VisitVerdict::Granted, Some(grant.id)),
             None if held.is_empty() => (VisitVerdict::NoGrant, None),
@@ -173,7 +173,7 @@ impl<'a> Roster<'a> {
         for grant in self.control.access.for_user(holder.id) {
             if sites.iter().any(|site| site.field("group") == grant.request.group && purpose_opens_site(site, grant)) {
                 match self.effective_grant_state(grant, at_ms) {
-                    GrantState::Held => is_held = true,
+                    GrantState::Active => is_held = true,
                     GrantState::Ended(end_ms) => ended_ms = ended_ms.max(Some(end_ms)),
                     GrantState::NotYet => {}
                 }
@@ -217,8 +217,8 @@ mod tests {
     }
 
     #[test]
-    fn grant_state_follows_steps_and_expiry() {
-        use GrantState::{Ended, Held, NotYet};
+    fn past_grant_state_is_derived_from_workflow_steps_and_expiry() {
+        use GrantState::{Active, Ended, NotYet};
         let resumed = grant_with_steps(&[
             (WorkflowAction::Request, 1),
             (WorkflowAction::Grant, 10),
@@ -226,12 +226,12 @@ mod tests {
             (WorkflowAction::Resume, 30),
         ]);
         let states = [9, 10, 25, 99, 100].map(|at_ms| grant_state(&resumed, at_ms));
-        assert_eq!(states, [NotYet, Held, Ended(20), Held, Ended(100)]);
+        assert_eq!(states, [NotYet, Active, Ended(20), Active, Ended(100)]);
         let revoked = grant_with_steps(&[
             (WorkflowAction::Take, 10),
             (WorkflowAction::Suspend, 20),
             (WorkflowAction::Revoke, 30),
         ]);
-        assert_eq!([15, 200].map(|at_ms| grant_state(&revoked, at_ms)), [Held, Ended(20)]);
+        assert_eq!([15, 200].map(|at_ms| grant_state(&revoked, at_ms)), [Active, Ended(20)]);
     }
 }

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn badge_source_and_api_give_same_swipe() {
+    fn badge_source_and_event_api_yield_same_badge_swipe() {
         let mut event = json!({"time_ms": AT_MS, "site": "fra1", "badge": "17", "door": "D1", "outcome": "denied"});
         let site = "fra1".to_owned();
         let badge = Some("17".to_owned());
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_is_finite_number_or_flag() {
+    fn sensor_reading_must_be_finite_number_or_boolean() {
         let cases =
             [(json!(21.5), Some(21.5)), (json!("7"), Some(7.0)), (json!(true), Some(1.0)), (json!("NaN"), None)];
         for (input, value) in cases {
@@ -133,7 +133,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_texts_are_bounded(door in ".{0,200}", time in ".{0,30}") {
+        fn badge_swipe_door_name_is_truncated_to_limit(door in ".{0,200}", time in ".{0,30}") {
             let event = json!({"product": "badge", "door": door, "time": time});
             if let Some(SiteSignal::Swipe(swipe)) = read_signal(SourceKind::Ndjson, "platform", &event) {
                 prop_assert!(swipe.door.unwrap_or_default().chars().count() <= TEXT_CHARACTERS_MAX);

@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scan_uses_shorter_freshness_and_advises_import() {
+    fn vulnerability_scan_check_uses_shorter_age_limit_and_advises_import() {
         let check = PLAN
             .checks
             .iter()

@@ -108,13 +108,13 @@ mod tests {
     }
 
     #[test]
-    fn evidence_ages_from_its_date() {
+    fn evidence_age_is_counted_from_stated_date_not_arrival() {
         assert_eq!([1_099, 1_100].map(|now_ms| check_state(site_entry(inspection()), "us", now_ms)), [Passed, Missing]);
         assert_eq!(check_state(site_entry(Evidence { expires_ms: 1_050, ..inspection() }), "us", 1_050), Missing);
     }
 
     #[test]
-    fn failed_evidence_and_expired_entries_fail() {
+    fn register_check_fails_on_failed_evidence_or_expired_entry() {
         assert_eq!(check_state(site_entry(Evidence { is_passed: false, ..inspection() }), "eu", 5_000), Failed);
         let mut expired = site_entry(inspection());
         expired.content.expires_ms = Some(1_010);

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_and_unassessed_times_are_gaps() {
+    fn failed_and_unassessed_periods_are_reported_as_compliance_gaps() {
         assert_eq!(region_gaps(&[], &[], 5..90), [(NoEvidence, 5, None)]);
         let shared =
             [passing_row(10), HistoryRow::unassessed_after(49), passing_row(60), HistoryRow::unassessed_after(79)];
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn tenant_has_no_gaps_before_creation() {
+    fn tenant_has_no_compliance_gaps_before_its_creation() {
         assert!(region_gaps(&[passing_row(10)], &[passing_row(40)], 5..90).is_empty());
     }
 }

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn added_check_creates_no_past_gap() {
+    fn newly_added_check_creates_no_past_compliance_gap() {
         let mut marks = Marks(vec![Some(Mark::Check(CheckState::Passed)); SLOT_KEYS.len()]);
         marks.0[SLOT_BY_KEY["condition.narrow-networks"]] = None;
         let past = ScopeMarks { shared: &marks, tenant: &marks };
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_and_keys_round_trip() {
+    fn assessment_history_rows_and_keys_round_trip() {
         let checks = [CheckState::Passed, CheckState::Missing, CheckState::Failed].map(Mark::Check);
         let exceptions = [MeasureState::NotApplicable, MeasureState::RiskAccepted].map(Mark::Exception);
         let marks = checks.into_iter().chain(exceptions).map(Some).chain([None]);

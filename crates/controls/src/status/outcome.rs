@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn aggregate_names_worst_only_in_detail() {
+    fn aggregated_outcome_names_worst_tenants_only_in_private_detail() {
         let mut aggregate = OutcomeAggregate::default();
         for name in ["a", "b", "c"] {
             aggregate.add(name, &Finding::missing("old").into());
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_aggregate_is_missing() {
+    fn empty_outcome_aggregate_reports_missing_evidence() {
         assert_eq!(OutcomeAggregate::default().finish("tenants", "none").state, CheckState::Missing);
     }
 }

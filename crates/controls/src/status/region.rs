@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_failing_or_stale_backups_fail() {
+    fn backup_check_fails_for_missing_failing_or_stale_backups() {
         let healthy = BackupStatus { number: 1, timestamp_ms: DAY_MS, ..BackupStatus::default() };
         let failing = BackupStatus { last_failure: Some((DAY_MS, "full".into())), ..healthy.clone() };
         assert!(check_backup_schedule(&BackupStatus::default(), 0).is_err());
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn only_recent_successful_test_restore_passes() {
+    fn restore_check_requires_recent_successful_test_restore() {
         let report = |outcome| TestRestoreReport {
             cluster: "main".into(),
             region: "eu".into(),

@@ -30,7 +30,7 @@ fn each_check() -> impl Iterator<Item = &'static MeasureCheck> {
 
 /// Asserts that each name is defined once and used, and that no other is used.
 #[track_caller]
-fn assert_same(defined: &[&str], used: &BTreeSet<&str>) {
+fn assert_defined_equals_used(defined: &[&str], used: &BTreeSet<&str>) {
     let distinct: BTreeSet<&str> = defined.iter().copied().collect();
     assert_eq!(distinct.len(), defined.len(), "a name is defined twice: {defined:?}");
     let unknown = used - &distinct;
@@ -62,7 +62,7 @@ fn measures_have_texts_owner_and_iso_controls() {
 }
 
 #[test]
-fn enforced_measures_need_more_than_registers() {
+fn enforced_measures_have_checks_beyond_attestations() {
     for measure in each_measure() {
         let is_attested_only = measure.checks.iter().all(|check| matches!(check, MeasureCheck::Register { .. }));
         assert!(!measure.checks.is_empty(), "{}", measure.id);
@@ -71,7 +71,7 @@ fn enforced_measures_need_more_than_registers() {
 }
 
 #[test]
-fn evidence_is_due_before_measure_goes_stale() {
+fn evidence_topics_expire_no_later_than_their_measures() {
     for measure in each_measure() {
         for check in &measure.checks {
             if let MeasureCheck::Register { register, topic: Some(topic), .. } = check {
@@ -83,27 +83,27 @@ fn evidence_is_due_before_measure_goes_stale() {
 }
 
 #[test]
-fn conditions_match_catalogue() {
+fn defined_conditions_equal_those_used_by_catalogue() {
     let defined: Vec<&str> = ALL_CONDITIONS.into_iter().flatten().map(|condition| condition.name).collect();
     let used = each_check().filter_map(|check| match check {
         MeasureCheck::Condition { condition } => Some(condition.as_str()),
         _ => None,
     });
-    assert_same(&defined, &used.collect());
+    assert_defined_equals_used(&defined, &used.collect());
 }
 
 #[test]
-fn probes_match_catalogue() {
+fn defined_probes_equal_those_used_by_catalogue() {
     let defined: Vec<&str> = probes::all_probes().iter().map(|probe| probe.name.as_str()).collect();
     let used = each_check().filter_map(|check| match check {
         MeasureCheck::Probe { probe } => Some(probe.as_str()),
         _ => None,
     });
-    assert_same(&defined, &used.collect());
+    assert_defined_equals_used(&defined, &used.collect());
 }
 
 #[test]
-fn register_checks_name_existing_fields_and_topics() {
+fn register_checks_refer_to_existing_fields_and_topics() {
     for check in each_check() {
         let MeasureCheck::Register { register, only, topic, of_tenants, .. } = check else { continue };
         let kind = kinds::find_kind(register).unwrap_or_else(|| panic!("there is no such kind: {check:?}"));
@@ -117,7 +117,7 @@ fn register_checks_name_existing_fields_and_topics() {
 }
 
 #[test]
-fn each_enforced_measure_has_planted_break() {
+fn each_enforced_measure_has_violation_scenario() {
     let table: toml::Table = include_str!("../../../../cluster/controls/sample/breaks.toml").parse().unwrap();
     let mut unbroken: BTreeSet<_> =
         each_measure().filter(|measure| measure.class == MeasureClass::Enforced).map(|measure| &measure.id).collect();

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn few_copies_or_avoidable_rack_sharing_fail() {
+    fn replica_check_fails_for_too_few_copies_or_shared_rack() {
         let state = |racks: [&str; 4], voters: &[u64]| {
             let mut topology = four_nodes();
             for (member, rack) in topology.members.values_mut().zip(racks) {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn removed_node_needs_destroyed_key_or_disk() {
+    fn removed_node_check_requires_destroyed_key_or_disk() {
         let state = |destruction, now_ms| {
             let mut topology = four_nodes();
             let former = FormerNode { name: "n9".into(), region: "eu".into(), removed_ms: 0, destruction };

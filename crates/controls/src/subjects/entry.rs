@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deadline_is_one_calendar_month_later() {
+    fn subject_request_deadline_is_one_calendar_month_after_receipt() {
         let ms = |text: &str| text.parse::<Timestamp>().unwrap().as_millisecond() as u64;
         assert_eq!(deadline_ms(ms("2027-01-31T10:00:00Z")), Some(ms("2027-02-28T10:00:00Z")));
         assert_eq!(deadline_ms(ms("2026-12-15T00:00:00Z")), Some(ms("2027-01-15T00:00:00Z")));

@@ -452,7 +452,7 @@ impl Correlator {
 
     /// Adds the rows that changed since the last call to `rows`; `None` deletes a row. A key's own row is stored under
     /// `ROW_KIND`, the state id and the hash of the group. The row of each entry appends its order key to that.
-    pub(crate) fn take_rows(&mut self, rows: &mut BTreeMap<Vec<u8>, Option<Vec<u8>>>) {
+    pub(crate) fn take_changed_rows(&mut self, rows: &mut BTreeMap<Vec<u8>, Option<Vec<u8>>>) {
         rows.extend(std::mem::take(&mut self.deleted_rows).into_iter().map(|key| (key, None)));
         for group in std::mem::take(&mut self.changed_keys) {
             let prefix = self.row_prefix(&group);
@@ -520,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn entry_encoding_is_stable() {
+    fn correlation_entry_row_encoding_is_stable() {
         assert_encoding(&entry_row(None), &format!("0100{ENTRY_HEX}"));
         assert_encoding(&entry_row(Some(EntryValue::Text("x".into()))), &format!("0101000178{ENTRY_HEX}"));
         assert_encoding(&entry_row(Some(EntryValue::Number(-3))), &format!("01010105{ENTRY_HEX}"));
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn key_encoding_is_stable() {
+    fn correlation_key_row_encoding_is_stable() {
         assert_encoding(&KeyRow::example(AlertId::from_bytes([9; 32]), None), &format!("{KEY_HEX}00"));
         let last_evaluated = OrderKey { time_ms: 1, sequence: 2, id: EventId::from_bytes([3; 16]), slot: 4 };
         let id = "3033".repeat(16);

@@ -185,7 +185,7 @@ impl WindowState {
                 satisfied
             }
             // A baseline measures only its first rule. Matches of the others just record that the key was active.
-            (Self::Window(window), shape) if entry.key.slot > 0 && shape.baseline_factor().is_some() => {
+            (Self::Window(window), condition) if entry.key.slot > 0 && condition.baseline_factor().is_some() => {
                 window.baseline.record(entry.key.time_ms, 0.0);
                 on_drop(entry);
                 false

@@ -166,7 +166,7 @@ pub fn reprocess_span<'a>(
         .values()
         .filter(|alert| !with_late.contains_key(&alert.id) && is_affected(alert))
         .filter_map(|old| {
-            let is_known =
+            let is_known_to_caller =
                 |replacement: &&Arc<Alert>| without_late.contains_key(&replacement.id) || is_raised(replacement);
             let covers = |replacement: &&Arc<Alert>| {
                 replacement.rule == old.rule
@@ -176,7 +176,7 @@ pub fn reprocess_span<'a>(
             let replacement = with_late
                 .values()
                 .filter(covers)
-                .filter(is_known)
+                .filter(is_known_to_caller)
                 .max_by_key(|replacement| (replacement.last_ms, replacement.id));
             // If the events were in time for their streams, an alert without a replacement still holds.
             (replacement.is_some() || !span.is_isolated).then(|| Effect::Superseded {

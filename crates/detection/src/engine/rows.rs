@@ -101,7 +101,7 @@ impl Detector {
     /// Returns the rows that changed since the last call, ordered by key; `None` deletes a row. Together with the rows
     /// stored before, they form the whole state. If the caller fails to store them, it must drop the detector and
     /// restore a new one.
-    pub fn take_rows(&mut self) -> Vec<RowChange> {
+    pub fn take_changed_rows(&mut self) -> Vec<RowChange> {
         let mut rows: BTreeMap<Vec<u8>, Option<Vec<u8>>> =
             std::mem::take(&mut self.obsolete_rows).into_iter().map(|key| (key, None)).collect();
         let meta_row = encode(&MetaRow {
@@ -127,7 +127,7 @@ impl Detector {
             rows.insert([&[QUOTA_ROW][..], &counter_id].concat(), counter.as_ref().map(encode));
         }
         for correlator in &mut self.correlators {
-            correlator.take_rows(&mut rows);
+            correlator.take_changed_rows(&mut rows);
         }
         rows.into_iter().collect()
     }
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn row_encoding_is_stable() {
+    fn detector_state_row_encoding_is_stable() {
         let lost = LossCounts {
             keys: 1,
             entries: 2,

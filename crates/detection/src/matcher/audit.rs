@@ -327,7 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_index_matches_key_table() {
+    fn audit_key_lookup_agrees_with_key_table() {
         let indexes: Vec<usize> = KEYS.iter().filter_map(|key| key_index(key)).collect();
         assert_eq!(indexes, (0..KEYS.len()).collect::<Vec<_>>());
     }

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_form_matches_serde_json() {
+    fn json_escaping_of_literals_agrees_with_serde_json() {
         for text in ["", "plain", "C:\\Users\\x", "\"q\"", "a\r\nb\tc\u{8}\u{c}", "é\u{7f}/"] {
             let json = serde_json::to_string(text).unwrap();
             assert_eq!(to_json_form(text), json[1..json.len() - 1]);

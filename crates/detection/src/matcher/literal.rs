@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn regex_yields_required_literals() {
+    fn required_literals_are_extracted_from_regular_expressions() {
         assert_literals("foo.*barbaz", Some(&["barbaz"]));
         assert_literals("(?i)PowerShell", Some(&["powershell"]));
         assert_literals("a(bc|de)f", Some(&["bc", "de"]));

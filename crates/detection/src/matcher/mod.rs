@@ -315,10 +315,10 @@ impl RuleMatcher {
                 audit::scan_audit(&raw.bytes, &self.audit, path, slots, origin)
             }
             SourceKind::Ndjson => {
-                let intake =
+                let summary =
                     intake::scan_ndjson(&raw.bytes, raw.received_ms, &self.index, &self.system, paths, slots, origin)?;
                 self.system.add_owner(owner, slots)?;
-                Ok(intake)
+                Ok(summary)
             }
             SourceKind::Audit
             | SourceKind::Syslog
@@ -382,7 +382,7 @@ impl RuleMatcher {
     fn groups_for(&self, worker: &mut MatchWorker, source: &LogSource) -> Arc<[u32]> {
         let MatchWorker { origin: EventOrigin { source: key, .. }, groups, .. } = worker;
         if !source::write_key(source, key) {
-            return self.groups_admitting(source);
+            return self.groups_matching_source(source);
         }
         match groups.get(key.as_str()) {
             Some(groups) => Arc::clone(groups),
@@ -394,12 +394,12 @@ impl RuleMatcher {
         if worker.groups.len() >= CACHED_SOURCES_MAX {
             worker.groups.clear();
         }
-        let groups = self.groups_admitting(source);
+        let groups = self.groups_matching_source(source);
         worker.groups.insert(worker.origin.source.as_str().into(), Arc::clone(&groups));
         groups
     }
 
-    fn groups_admitting(&self, source: &LogSource) -> Arc<[u32]> {
+    fn groups_matching_source(&self, source: &LogSource) -> Arc<[u32]> {
         (0_u32..).zip(&self.groups).filter(|(_, group)| group.source.matches(source)).map(|(index, _)| index).collect()
     }
 }

@@ -84,8 +84,8 @@ impl Predicates {
             let check = match matcher {
                 ValueMatcher::Null => PredicateCheck::Null,
                 ValueMatcher::Exists(should_exist) => PredicateCheck::Exists(*should_exist),
-                ValueMatcher::FieldReference { other, position: part, cased } => {
-                    PredicateCheck::Reference(*other, *part, *cased)
+                ValueMatcher::FieldReference { other, position, cased } => {
+                    PredicateCheck::Reference(*other, *position, *cased)
                 }
                 _ => continue,
             };
@@ -188,13 +188,13 @@ impl Predicate {
         match &self.check {
             PredicateCheck::Null => slots.is_null(self.field),
             PredicateCheck::Exists(should_exist) => slots.exists(self.field) == *should_exist,
-            PredicateCheck::Reference(other, part, cased) => {
+            PredicateCheck::Reference(other, position, cased) => {
                 for field in [self.field, *other] {
                     if *cased { slots.prepare_text(field) } else { slots.prepare_folded(field) }
                 }
                 slots.texts(self.field).any(|(text, folded)| {
                     slots.texts(*other).any(|(other_text, other_folded)| {
-                        if *cased { part.holds(text, other_text) } else { part.holds(folded, other_folded) }
+                        if *cased { position.holds(text, other_text) } else { position.holds(folded, other_folded) }
                     })
                 })
             }

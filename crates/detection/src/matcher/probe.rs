@@ -377,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn literal_is_found_at_every_offset() {
+    fn literal_automaton_finds_literal_at_every_offset() {
         let literal = "needle-of-some-length";
         let anchors = [(Anchor::Anywhere, 0), (Anchor::Start, 1), (Anchor::End, 2)];
         let anchored = |text: &str| (text.to_owned(), anchors.to_vec());

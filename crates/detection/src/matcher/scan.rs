@@ -304,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_quote_or_backslash_is_always_found() {
+    fn json_scanner_finds_first_quote_or_backslash_at_any_offset() {
         // These bytes differ from the searched ones by one bit or by one.
         for filler in [b'a', b'!', b'#', b'\'', b'[', b']', 0x7f, 0x80, 0xa2, 0xdc, 0xff] {
             for size in 0..80 {

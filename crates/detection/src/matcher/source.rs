@@ -11,7 +11,7 @@ use super::item::{SlowPath, ValueKind};
 use super::slots::FieldSlots;
 use crate::sigma::{FieldId, FieldNames};
 use events::LogSource;
-use events::normalise::log_source::{OcsfClass, complete};
+use events::normalise::log_source::{OcsfClass, add_derived_labels};
 use events::normalise::products::WINDOWS_LOGON_IDS;
 use events::normalise::windows::{self, field};
 use events::normalise::{is_own_product, ocsf};
@@ -257,13 +257,13 @@ pub(super) fn parse_key(key: &str) -> LogSource {
         [Some(""), Some(class), Some(activity)] => {
             // The key already contains the product that the operating system implies.
             let class = OcsfClass { class_uid: number(class), activity_id: number(activity), os_type_id: 0 };
-            complete(source, None, class)
+            add_derived_labels(source, None, class)
         }
         [Some(channel), Some(event_id), Some(event_type)] => {
             let windows = windows::sigma_taxonomy(channel, number(event_id), event_type);
-            complete(source, Some(&windows), OcsfClass::default())
+            add_derived_labels(source, Some(&windows), OcsfClass::default())
         }
-        _ => complete(source, None, OcsfClass::default()),
+        _ => add_derived_labels(source, None, OcsfClass::default()),
     }
 }
 
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn log_source_key_round_trips() {
+    fn log_source_cache_key_round_trips() {
         let texts = |texts: &[&str]| texts.iter().copied().map(Arc::from).collect::<Vec<Arc<str>>>();
         for source in [
             LogSource::default(),

@@ -99,7 +99,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_text_never_panics(text: String, keys in "(\\[\\[(pack|tenant)\\]\\]|name|folders|rules| = |\\[|\\]|\"|\n|a){0,20}") {
+        fn packs_file_parser_never_panics_on_arbitrary_text(text: String, keys in "(\\[\\[(pack|tenant)\\]\\]|name|folders|rules| = |\\[|\\]|\"|\n|a){0,20}") {
             for text in [text, keys] {
                 if let Err(error) = parse(&"packs.toml".into(), &text) {
                     prop_assert!(error.line as usize <= text.lines().count() + 1);

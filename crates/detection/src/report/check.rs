@@ -153,7 +153,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn platform_schema_covers_audit_event_fields() {
+    fn platform_schema_lists_all_fields_of_normalised_audit_events() {
         for action in
             ["login", "login.failed", "session.refused", "user.lock", "role.grant", "record.put", "denied", "x"]
         {

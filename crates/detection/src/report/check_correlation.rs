@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn unsatisfiable_bounds_are_detected() {
+    fn rule_check_detects_unsatisfiable_correlation_bounds() {
         for (kind, condition, expected) in [
             ("event_count", "gt: 5, lt: 3", false),
             ("event_count", "gt: 5, lt: 6", false),

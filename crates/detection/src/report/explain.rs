@@ -111,11 +111,11 @@ pub fn explain(rules: &RuleSet, rule: usize, event: &Event) -> Option<RuleExplan
 /// Explains every rule with the given id or name. Without one, explains every rule that matches.
 pub fn explain_all(rules: &RuleSet, key: Option<&str>, event: &Event) -> Vec<RuleExplanation> {
     let view = EventView::new(rules.field_names(), event);
-    let is_wanted = |rule: &&Rule| match key {
+    let is_selected = |rule: &&Rule| match key {
         Some(key) => &*rule.header.reference.id == key || rule.header.name.as_deref() == Some(key),
         None => rule.source.matches(&event.logsource) && rule.matches(&view),
     };
-    rules.rules().iter().filter(is_wanted).map(|rule| explain_rule(rule, rules.field_names(), event, &view)).collect()
+    rules.rules().iter().filter(is_selected).map(|rule| explain_rule(rule, rules.field_names(), event, &view)).collect()
 }
 
 fn explain_rule(rule: &Rule, names: &FieldNames, event: &Event, view: &EventView<'_>) -> RuleExplanation {

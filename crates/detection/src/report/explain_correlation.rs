@@ -78,17 +78,17 @@ struct GroupEntry {
 /// Explains the correlation with the given id or name. Without one, explains all correlations that any event feeds.
 /// Returns nothing if no correlation has that id or name.
 pub fn explain_correlations(rules: &RuleSet, key: Option<&str>, events: &[Event]) -> Vec<CorrelationExplanation> {
-    let is_wanted = |plan: &CorrelationPlan| {
+    let is_selected = |plan: &CorrelationPlan| {
         let header = &plan.header;
         key.is_none_or(|key| &*header.reference.id == key || header.name.as_deref() == Some(key))
     };
-    if !rules.correlations.iter().any(|plan| is_wanted(plan)) {
+    if !rules.correlations.iter().any(|plan| is_selected(plan)) {
         return Vec::new();
     }
-    let fired = alerts_by_correlation(rules, events);
+    let alerts_by_id = alerts_by_correlation(rules, events);
     let hits = hits_by_rule(rules, events);
-    let wanted = rules.correlations.iter().filter(|plan| is_wanted(plan));
-    let explanations = wanted.map(|plan| explain_correlation(rules, plan, events, &hits, &fired));
+    let selected_plans = rules.correlations.iter().filter(|plan| is_selected(plan));
+    let explanations = selected_plans.map(|plan| explain_correlation(rules, plan, events, &hits, &alerts_by_id));
     explanations.filter(|explanation| key.is_some() || explanation.feeds.iter().any(|feed| feed.matched > 0)).collect()
 }
 

@@ -106,7 +106,7 @@ mod tests {
 ";
 
     #[test]
-    fn inactive_rules_name_missing_source_or_fields() {
+    fn inactive_rules_are_reported_with_missing_source_or_fields() {
         let (rules, errors) = load_texts(vec![("rules.yml".to_owned(), RULES.to_owned())]);
         assert!(errors.is_empty(), "{errors:?}");
         let source = LogSource { product: Some("p".into()), ..LogSource::default() };

@@ -50,10 +50,10 @@ pub fn list_rules<'a>(rules: &'a RuleSet, tenant: Option<&str>) -> Vec<ListedRul
         raises_alerts: plan.raises_alerts(),
     });
     let disabled = tenant.and_then(|tenant| rules.tenancy.view(tenant)).map(|view| &view.disabled);
-    let is_wanted = |listed_rule: &ListedRule<'_>| {
+    let is_enabled = |listed_rule: &ListedRule<'_>| {
         disabled.is_none_or(|disabled| !disabled.contains(&listed_rule.header.reference.id))
     };
-    let mut listed: Vec<ListedRule<'a>> = single_event.chain(correlations).filter(is_wanted).collect();
+    let mut listed: Vec<ListedRule<'a>> = single_event.chain(correlations).filter(is_enabled).collect();
     listed.sort_by(|listed_rule, other| listed_rule.header.reference.id.cmp(&other.header.reference.id));
     listed
 }
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn correlations_are_listed_by_sigma_type() {
+    fn rule_listing_shows_sigma_type_of_each_correlation() {
         let rule = "title: A\nname: a\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
         let cases = [
             ("event_count", "condition: {gte: 3}", "event_count"),

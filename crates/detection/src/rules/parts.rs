@@ -113,9 +113,9 @@ impl RuleSet {
         combined
     }
 
-    fn select(&self, is_wanted: impl Fn(&str) -> bool) -> (Vec<bool>, Vec<bool>) {
-        let rules = self.rules.iter().map(|rule| is_wanted(&rule.header.reference.id));
-        let correlations = self.correlations.iter().map(|plan| is_wanted(&plan.header.reference.id));
+    fn select(&self, is_selected: impl Fn(&str) -> bool) -> (Vec<bool>, Vec<bool>) {
+        let rules = self.rules.iter().map(|rule| is_selected(&rule.header.reference.id));
+        let correlations = self.correlations.iter().map(|plan| is_selected(&plan.header.reference.id));
         (rules.collect(), correlations.collect())
     }
 }

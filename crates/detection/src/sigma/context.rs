@@ -29,8 +29,8 @@ impl PipelineChanges {
     }
 
     /// Records the values of a placeholder.
-    pub(super) fn record_placeholder(&mut self, placeholder: &str, filling: &PlaceholderValues<'_>) {
-        match filling {
+    pub(super) fn record_placeholder(&mut self, placeholder: &str, placeholder_values: &PlaceholderValues<'_>) {
+        match placeholder_values {
             PlaceholderValues::Values(values) => self.record("filled", placeholder, values.iter().map(String::as_str)),
             PlaceholderValues::Wildcard => self.record("anything", placeholder, []),
             PlaceholderValues::Undefined => {}

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn base64_offsets_match_specification() {
+    fn base64offset_modifier_produces_forms_from_sigma_specification() {
         let forms: Vec<String> =
             (0..3).map(|offset| String::from_utf8(base64_at(b"foobar", offset)).unwrap()).collect();
         assert_eq!(forms, ["Zm9vYmFy", "Zvb2Jhc", "mb29iYX"]);

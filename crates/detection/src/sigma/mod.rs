@@ -98,8 +98,8 @@ pub struct LogSourceFilter {
 impl LogSourceFilter {
     /// Returns whether the rule is for events of that source. Case and surrounding space of labels do not matter.
     pub fn matches(&self, source: &LogSource) -> bool {
-        let matches_any = |wanted: &Option<Arc<str>>, mut labels: &mut dyn Iterator<Item = &str>| {
-            wanted.as_deref().is_none_or(|wanted| Iterator::any(&mut labels, |label| labels_equal(wanted, label)))
+        let matches_any = |required: &Option<Arc<str>>, mut labels: &mut dyn Iterator<Item = &str>| {
+            required.as_deref().is_none_or(|required| Iterator::any(&mut labels, |label| labels_equal(required, label)))
         };
         matches_any(&self.product, &mut source.product.as_deref().into_iter())
             && matches_any(&self.category, &mut source.categories())
@@ -108,9 +108,9 @@ impl LogSourceFilter {
 
     /// Returns whether every event that `other` matches is also matched by this filter.
     pub fn contains(&self, other: &Self) -> bool {
-        let covers = |wanted: &Option<Arc<str>>, label: &Option<Arc<str>>| match (wanted, label) {
+        let covers = |required: &Option<Arc<str>>, label: &Option<Arc<str>>| match (required, label) {
             (None, _) => true,
-            (Some(wanted), Some(label)) => labels_equal(wanted, label),
+            (Some(required), Some(label)) => labels_equal(required, label),
             (Some(_), None) => false,
         };
         covers(&self.product, &other.product)

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcards_and_escapes_follow_specification() {
+    fn pattern_wildcards_and_escapes_follow_sigma_specification() {
         assert_match("abc", "ABC", true);
         assert_match("a*c", "abbbc", true);
         assert_match("a*c", "abbbd", false);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn windash_widens_only_option_dashes() {
+    fn windash_modifier_affects_only_dashes_that_start_options() {
         let mut tokens = tokenise("a -enc x-y");
         widen_dashes(&mut tokens);
         let pattern = Pattern::new(&tokens, false);

@@ -219,11 +219,11 @@ fn original_names(map: &BTreeMap<String, Vec<String>>, name: String) -> Vec<Stri
 
 impl Transformation {
     fn applies_to_source(&self, source: &LogSourceFilter) -> bool {
-        self.sources.is_empty() || self.sources.iter().any(|wanted| wanted.contains(source))
+        self.sources.is_empty() || self.sources.iter().any(|filter| filter.contains(source))
     }
 
     fn applies_to_field(&self, field: &str) -> bool {
-        self.fields.is_empty() || self.fields.iter().any(|wanted| wanted == field)
+        self.fields.is_empty() || self.fields.iter().any(|listed_field| listed_field == field)
     }
 }
 

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_parts_match_calendar() {
+    fn time_parts_are_extracted_from_every_timestamp_format() {
         let parts = [TimePart::Minute, TimePart::Hour, TimePart::Day, TimePart::Week, TimePart::Month, TimePart::Year];
         for text in ["2026-11-24T01:07:09Z", "2026-11-24 01:07:09", "1795482429", "1795482429000"] {
             assert_eq!(

@@ -142,13 +142,13 @@ impl ValueMatcher {
         match self {
             Self::Null => view.is_null(field),
             Self::Exists(expected) => view.exists(field) == *expected,
-            Self::FieldReference { other, position: part, cased } => {
+            Self::FieldReference { other, position, cased } => {
                 let is_not_null = |items: &'_ &FieldValue<'_>| !items.is_null;
                 items.iter().filter(is_not_null).any(|item| {
                     view.items(*other).iter().filter(is_not_null).any(|other| {
                         let (value, expected) =
                             if *cased { (&item.text, &other.text) } else { (&item.folded, &other.folded) };
-                        part.holds(value, expected)
+                        position.holds(value, expected)
                     })
                 })
             }

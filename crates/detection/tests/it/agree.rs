@@ -38,7 +38,7 @@ proptest! {
 
     // Invariant (detection): Compiled rules match what plain evaluation matches.
     #[test]
-    fn matcher_agrees_with_naive_evaluator(
+    fn compiled_matcher_agrees_with_naive_rule_evaluator(
         rules in proptest::collection::vec(rule(), 1..10),
         events in proptest::collection::vec(event(), 1..16),
     ) {
@@ -60,7 +60,7 @@ proptest! {
     }
 
     #[test]
-    fn fast_path_accepts_same_bytes_as_normaliser(bytes: Vec<u8>, text in "[\\[\\]{}\",:0-9a-c \\\\ue.-]{0,60}") {
+    fn matcher_fast_path_accepts_same_input_as_normaliser(bytes: Vec<u8>, text in "[\\[\\]{}\",:0-9a-c \\\\ue.-]{0,60}") {
         let (rules, _) = load_texts(vec![("r.yml".to_owned(), KEYWORD_RULE.to_owned())]);
         let mut worker = rules.matcher().new_worker();
         for bytes in [bytes, text.clone().into_bytes(), format!("{{\"a\":{text}}}").into_bytes()] {
@@ -75,7 +75,7 @@ proptest! {
 }
 
 #[test]
-fn owner_overrides_tenant_field_on_both_paths() {
+fn event_owner_overrides_tenant_field_in_matcher_and_normaliser() {
     let rule = |number: usize, detection: &str| {
         format!("title: t{number}\nlogsource: {{}}\ndetection: {{s: {detection}, condition: s}}\n---\n")
     };
@@ -119,7 +119,7 @@ fn owner_overrides_tenant_field_on_both_paths() {
 const KEYWORD_RULE: &str = "title: t\nlogsource: {}\ndetection: {k: [a], s: {a: b}, condition: k or s}\n";
 
 #[test]
-fn duplicate_keys_match_as_in_normaliser() {
+fn matcher_treats_duplicate_json_keys_like_normaliser() {
     let rule = |field: &str| {
         format!("title: {field}\nlogsource: {{}}\ndetection:\n  s: {{{field}: evil}}\n  condition: s\n---\n")
     };
@@ -151,7 +151,7 @@ fn duplicate_keys_match_as_in_normaliser() {
 }
 
 #[test]
-fn lists_in_scalar_fields_match_as_in_normaliser() {
+fn matcher_treats_lists_in_scalar_fields_like_normaliser() {
     let rule = |source: &str, field: &str| {
         let rule = json!({"title": format!("{source} {field}"), "logsource": {source: "s"}, "detection": {"s": {format!("{field}|exists"): true}, "condition": "s"}});
         format!("{rule}\n---\n")
@@ -210,7 +210,7 @@ fn lists_in_scalar_fields_match_as_in_normaliser() {
 }
 
 #[test]
-fn audit_fast_path_agrees_with_normaliser() {
+fn matcher_fast_path_reads_audit_events_like_normaliser() {
     let fields = [
         "api.operation",
         "status",
@@ -340,7 +340,7 @@ fn audit_fast_path_agrees_with_normaliser() {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn public_rules_agree_with_naive_evaluator() {
+fn matcher_agrees_with_naive_evaluator_on_sigmahq_rules() {
     let archive = unpack_archive("sigma/sigmahq-rules.tar.gz");
     let (rules, errors) = load_tree(&archive.path().join("rules"), &Pipeline::default());
     assert!(errors.is_empty(), "{errors:?}");

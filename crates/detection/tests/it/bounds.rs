@@ -43,7 +43,7 @@ fn has_coverage_alert(effects: &[Effect]) -> bool {
 }
 
 #[test]
-fn pending_limit_applies_to_equal_timestamps() {
+fn pending_entry_limit_applies_to_events_with_equal_timestamps() {
     let rules = rules_with(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 100000}"]);
     let mut detector = Detector::new(rules, DetectorOptions::default());
     let effects = process_events(&mut detector, (0..66_000).map(|n| event(n, 0, "a", "ann")));
@@ -52,7 +52,7 @@ fn pending_limit_applies_to_equal_timestamps() {
 }
 
 #[test]
-fn early_finalisation_loses_only_older_arrivals() {
+fn exceeding_pending_limit_loses_only_older_events_arriving_afterwards() {
     let rules = rules_with(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 70000}"]);
     let mut detector = Detector::new(rules, DetectorOptions::default());
     assert_eq!(process_events(&mut detector, (0..69_999).map(|n| event(n, n / 10, "a", "ann"))), []);
@@ -62,7 +62,7 @@ fn early_finalisation_loses_only_older_arrivals() {
 }
 
 #[test]
-fn steady_reads_need_little_state() {
+fn high_rate_of_read_events_keeps_detector_state_small() {
     let (pack, _) = load_dir(&support::pack_path());
     let mut detector = Detector::new(pack, DetectorOptions::default());
     let mut effects = Vec::new();
@@ -75,7 +75,7 @@ fn steady_reads_need_little_state() {
             "user_type": "Service", "resource": format!("tenants/acme/tables/routes/records/{}", n % 50)});
         detector.step(NOW_MS, Input::Event(audit_event(n, after_ms - late_ms, body)), &mut effects);
         if n % 10_000 == 0 {
-            for (key, row) in detector.take_rows() {
+            for (key, row) in detector.take_changed_rows() {
                 let _ = if row.is_some() { rows.insert(key) } else { rows.remove(&key) };
             }
             assert!(rows.len() < 10_000, "{} rows after {n} reads", rows.len());
@@ -85,20 +85,20 @@ fn steady_reads_need_little_state() {
 }
 
 #[test]
-fn late_values_complete_window_after_compaction() {
+fn value_count_still_counts_late_events_after_compaction() {
     let rules = rules_with(&["type: value_count, rules: a, timespan: 2s, condition: {field: user, gte: 4}"]);
     // `u0` pauses for longer than the timespan, so that only the second of the late events makes four.
     let user = |n: u64| format!("u{}", if (5_000..9_000).contains(&n) { 1 + n % 2 } else { n % 3 });
     let mut detector = Detector::new(rules, DetectorOptions::default());
     assert_eq!(process_events(&mut detector, (0..20_000).map(|n| event(n, n, "a", &user(n)))), []);
-    assert!(detector.take_rows().len() < 5_000);
+    assert!(detector.take_changed_rows().len() < 5_000);
     let effects =
         process_events(&mut detector, [event(20_000, 6_999, "a", "late"), event(20_001, 12_000, "a", "late")]);
     assert!(matches!(&effects[..], [Effect::Alert(alert)] if alert.last_ms == START_MS + 12_000), "{effects:?}");
 }
 
 #[test]
-fn frequent_negated_matches_evict_nothing() {
+fn frequent_matches_of_negated_rule_cause_no_eviction() {
     let rules = rules_with(&["type: temporal, rules: [a, b], group-by: user, timespan: 10s, condition: a and not b"]);
     let kind = |n: u64| if n.is_multiple_of(7_000) { "a" } else { "b" };
     let events = (0..15_000).map(|n| event(n, n, kind(n), "ann")).chain([event(15_000, 25_001, "a", "ann")]);
@@ -107,24 +107,24 @@ fn frequent_negated_matches_evict_nothing() {
 }
 
 #[test]
-fn idle_streams_expire_after_30_days() {
+fn detector_drops_idle_streams_after_30_days() {
     let mut detector = Detector::new(rules_with(&[]), DetectorOptions::default());
     let mut effects = Vec::new();
     process_events(
         &mut detector,
         (0..100).map(|n| plain_event(n, NOW_MS, json!({"device.hostname": format!("pod-{n}")}))),
     );
-    detector.take_rows();
+    detector.take_changed_rows();
     let mut deleted_after = |days: u64| {
         detector.step(NOW_MS + days * 86_400_000, Input::Tick, &mut effects);
-        detector.take_rows().iter().filter(|(_, row)| row.is_none()).count()
+        detector.take_changed_rows().iter().filter(|(_, row)| row.is_none()).count()
     };
     assert_eq!([deleted_after(29), deleted_after(31)], [0, 100]);
     assert_eq!(effects, []);
 }
 
 #[test]
-fn ordered_backtest_may_exceed_state_limits() {
+fn backtest_of_ordered_events_stays_exact_beyond_state_limits() {
     let rules = rules_with(&["type: event_count, rules: a, group-by: user, timespan: 5m, condition: {gte: 3}"]);
     let alerts = |minutes: &[u64]| {
         let mut run = BacktestRun::with_options(
@@ -149,7 +149,7 @@ fn ordered_backtest_may_exceed_state_limits() {
 }
 
 #[test]
-fn reprocessing_needs_only_feeding_rules() {
+fn late_event_reprocessing_needs_only_correlation_input_rules() {
     let (pack, _) = load_dir(&support::pack_path());
     let (group, events) = Default::default();
     let span =
@@ -159,7 +159,7 @@ fn reprocessing_needs_only_feeding_rules() {
 }
 
 #[test]
-fn eviction_by_late_entries_is_reported() {
+fn eviction_caused_by_late_events_raises_coverage_alert() {
     let rules = rules_with(&["type: temporal, rules: [a, b], group-by: user, timespan: 60s, condition: a and not b"]);
     let mut detector =
         Detector::new(rules, DetectorOptions { allowed_lateness_ms: 30_000, ..DetectorOptions::default() });
@@ -172,7 +172,7 @@ fn eviction_by_late_entries_is_reported() {
 }
 
 #[test]
-fn byte_limit_evicts_keys() {
+fn detector_evicts_group_keys_at_memory_limit() {
     let rules = rules_with(&["type: event_count, rules: a, group-by: user, timespan: 60s, condition: {gte: 3}"]);
     let mut detector = Detector::new(rules, DetectorOptions { bytes_max: 200_000, ..DetectorOptions::default() });
     let effects =
@@ -188,7 +188,7 @@ fn byte_limit_evicts_keys() {
 }
 
 #[test]
-fn long_values_are_truncated_but_stay_distinct() {
+fn long_correlation_values_are_truncated_but_stay_distinct() {
     let rules = rules_with(&[
         "type: event_count, rules: a, group-by: user, timespan: 60s, condition: {gte: 2}",
         "type: value_count, rules: b, timespan: 60s, condition: {field: user, gte: 2}",
@@ -204,11 +204,11 @@ fn long_values_are_truncated_but_stay_distinct() {
     assert_eq!(alerts.iter().map(|alert| alert.events.len()).collect::<Vec<_>>(), [2, 2]);
     let user = &alerts[0].group_key["user"];
     assert!(user.len() <= 256 && user.starts_with("\u{e9}\u{e9}\u{e9}"));
-    assert!(detector.take_rows().iter().all(|(_, row)| row.as_ref().is_none_or(|row| row.len() < 2_000)));
+    assert!(detector.take_changed_rows().iter().all(|(_, row)| row.as_ref().is_none_or(|row| row.len() < 2_000)));
 }
 
 #[test]
-fn nested_correlation_rows_stay_small() {
+fn state_rows_of_nested_correlations_stay_small() {
     let rules = rules_with(&[
         "type: event_count, rules: a, group-by: user, timespan: 60s, condition: {gte: 1000}",
         "type: event_count, rules: x0, group-by: user, timespan: 60s, condition: {gte: 2}, generate: true",
@@ -226,6 +226,6 @@ fn nested_correlation_rows_stay_small() {
         .filter_map(|effect| if let Effect::Alert(alert) = effect { Some(alert.events.len()) } else { None })
         .collect();
     assert_eq!(sizes, BTreeSet::from([101, 1_000]), "x0 lists 1,000 events; x1 lists 100 and 1 of its two windows");
-    let largest = detector.take_rows().iter().filter_map(|(_, row)| Some(row.as_ref()?.len())).max();
+    let largest = detector.take_changed_rows().iter().filter_map(|(_, row)| Some(row.as_ref()?.len())).max();
     assert!(largest.unwrap() < 64 * 1024, "{largest:?} bytes");
 }

@@ -46,7 +46,7 @@ fn alerting_rules(rules: &RuleSet, user: &str) -> String {
 }
 
 #[test]
-fn clashing_names_resolve_within_own_pack() {
+fn built_in_rule_gets_prefix_when_user_rule_takes_its_name() {
     let user_files = [rule_yaml("act", "bob"), count_yaml("ours", "act"), count_yaml("acts", "act")];
     let packs = ["[[pack]]\nname = 'ours'\nfolders = ['.']\n".to_owned()];
     for rules in [load(&[("ours.yml", &user_files)]), load(&[("ours.yml", &user_files), ("packs.toml", &packs)])] {
@@ -59,7 +59,7 @@ fn clashing_names_resolve_within_own_pack() {
 }
 
 #[test]
-fn filter_targets_user_rule_unless_prefixed() {
+fn filter_applies_to_user_rule_unless_name_has_builtin_prefix() {
     for (target, expected) in [("act", ["", "acts"]), ("builtin.act", ["act", ""])] {
         let rules = load(&[("ours.yml", &[rule_yaml("act", "bob"), filter_yaml("acts", target)])]);
         assert_eq!([alerting_rules(&rules, "bob"), alerting_rules(&rules, "ann")], expected, "{target}");
@@ -68,7 +68,7 @@ fn filter_targets_user_rule_unless_prefixed() {
 }
 
 #[test]
-fn replacing_built_in_file_reports_lost_rules() {
+fn replacing_built_in_rule_file_reports_lost_rules() {
     let rules = load(&[("acts.yml", &[rule_yaml("act", "bob"), count_yaml("acts", "act")])]);
     assert_eq!((alerting_rules(&rules, "bob"), rules.built_in_overrides()), ("acts".to_owned(), &[][..]));
     let note = load(&[("acts.yml", &[rule_yaml("other", "bob")])]).built_in_overrides()[0].to_string();
@@ -76,7 +76,7 @@ fn replacing_built_in_file_reports_lost_rules() {
 }
 
 #[test]
-fn built_in_files_are_self_contained() {
+fn each_built_in_rule_file_loads_on_its_own() {
     let paths = std::fs::read_dir(pack_path()).unwrap().map(|entry| entry.unwrap().path());
     for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == "yml")) {
         let (rules, errors) = load_texts(vec![(path.display().to_string(), std::fs::read_to_string(&path).unwrap())]);
@@ -90,7 +90,7 @@ fn built_in_files_are_self_contained() {
 }
 
 #[test]
-fn filters_and_counts_cover_split_rules() {
+fn user_filters_and_correlations_include_split_off_built_in_rules() {
     let ssh = vec![("ssh.yml".to_owned(), std::fs::read_to_string(pack_path().join("linux-ssh.yml")).unwrap())];
     let exception = filter_yaml("ours", "ssh_connection_failed").replace("holdfast", "linux");
     let user_files = [exception, count_yaml("failures", "ssh_connection_failed")].join("---\n");
@@ -100,7 +100,7 @@ fn filters_and_counts_cover_split_rules() {
 }
 
 #[test]
-fn packs_toml_does_not_affect_sibling_files() {
+fn rule_files_behave_same_with_and_without_packs_toml() {
     let packs = ["[[pack]]\nname = 'ours'\nfolders = ['.']\n".to_owned()];
     let replacement = [rule_yaml("act", "bob")];
     let narrowed = [filter_yaml("quiet", "act")];

@@ -191,7 +191,7 @@ fn alerts_as_delivered(deliveries: Vec<Delivery>, bug: PlantedBug) -> BTreeSet<A
             if bug != PlantedBug::NoFlush {
                 detector.flush(received_ms, &mut effects);
             }
-            for (key, row) in detector.take_rows() {
+            for (key, row) in detector.take_changed_rows() {
                 match row {
                     _ if bug == PlantedBug::StateLost => None,
                     Some(row) => store.insert(key, row),
@@ -213,14 +213,14 @@ proptest! {
 
     // Invariant (detection): Any delivery, through several streams and restarts, gives the same alerts.
     #[test]
-    fn alerts_ignore_order_and_duplicates(specs in delivery_specs()) {
+    fn alerts_are_independent_of_delivery_order_duplicates_and_restarts(specs in delivery_specs()) {
         let (originals, deliveries) = build_deliveries(&specs, PlantedBug::None);
         prop_assert_eq!(alerts_in_order(originals), alerts_as_delivered(deliveries, PlantedBug::None));
     }
 }
 
 #[test]
-fn planted_bugs_are_caught() {
+fn delivery_order_comparison_detects_deliberately_injected_bugs() {
     for bug in [
         PlantedBug::EarlyWatermark,
         PlantedBug::StateLost,
@@ -241,7 +241,7 @@ fn planted_bugs_are_caught() {
 
 /// A group whose only stream is idle advances with the clock, but not beyond the correlations that feed it.
 #[test]
-fn idle_key_waits_for_feeding_correlations() {
+fn group_with_idle_stream_waits_for_input_correlations() {
     let cases = [
         (0, 0, 0, 1, 0, 0),
         (0, 0, 0, 0, 262_462, 0),

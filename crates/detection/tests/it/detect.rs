@@ -17,7 +17,7 @@ use std::sync::Arc;
 use support::{DetectionResult, NOW_MS, audit_event, pack_path, run_detector, test_data_path, unpack_archive};
 
 #[test]
-fn pack_rules_pass_their_cases() {
+fn built_in_rules_pass_their_test_cases() {
     let (rules, errors) = load_dir(&pack_path());
     assert!(errors.is_empty(), "{errors:?}");
     let mut tested = BTreeSet::new();
@@ -66,7 +66,7 @@ fn event_with(fields: Fields) -> Event {
 }
 
 #[test]
-fn conditions_follow_specification() {
+fn rule_conditions_follow_sigma_specification() {
     let selections = "  a1: {x: 1}\n  a2: {y: 2}\n  b: {z: 3}\n  _c: {w: 4}\n  condition: ";
     let check =
         |condition: &str, fields: Value, expected| assert_match(&format!("{selections}{condition}"), fields, expected);
@@ -84,7 +84,7 @@ fn conditions_follow_specification() {
 }
 
 #[test]
-fn modifiers_follow_specification() {
+fn field_modifiers_follow_sigma_specification() {
     let check = |selection: &str, fields: Value, expected| {
         assert_match(&format!("  s:\n    {selection}\n  condition: s"), fields, expected);
     };
@@ -131,7 +131,7 @@ fn modifiers_follow_specification() {
 }
 
 #[test]
-fn keywords_match_any_field() {
+fn sigma_keywords_match_any_event_field() {
     assert_match("  k: [foo, 'b*r']\n  condition: k", json!({"x": "a FOO b"}), true);
     assert_match("  k: [foo, 'b*r']\n  condition: k", json!({"x": "a baar c"}), true);
     assert_match("  k: [foo]\n  condition: k", json!({"x": "fo"}), false);
@@ -140,7 +140,7 @@ fn keywords_match_any_field() {
 }
 
 #[test]
-fn errors_name_file_line_and_reason() {
+fn rule_load_errors_include_file_line_and_reason() {
     let text = "title: good\nlogsource: {}\ndetection:\n  s: {x: 1}\n  condition: s\n---\ntitle: bad\nlogsource: {}\n\
                 detection:\n  s:\n    x|nonsense: 1\n  condition: s\n---\ntitle: [\n---\ntitle: c\ncorrelation:\n  type: event_count\n  \
                 rules: nobody\n  timespan: 5m\n  condition: {gte: 2}\n---\ntitle: d\nlogsource: {}\ndetection:\n  s: {x: 1}\n  condition: s and t\n";
@@ -162,7 +162,7 @@ fn errors_name_file_line_and_reason() {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn third_party_correlation_cases_pass() {
+fn detector_passes_third_party_correlation_test_cases() {
     let path = test_data_path("correlation/cases.json");
     let cases: Vec<Value> = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     assert_eq!(cases.len(), 27);
@@ -234,7 +234,7 @@ const PLACEHOLDERS: [&str; 25] = [
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn all_public_rules_parse() {
+fn all_supported_sigmahq_rules_parse() {
     let folder = unpack_archive("sigma/sigmahq-rules.tar.gz");
     let mut files = Vec::new();
     let mut folders = vec![folder.path().to_owned()];
@@ -274,7 +274,7 @@ fn all_public_rules_parse() {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn real_log_yields_brute_force_alerts() {
+fn real_linux_log_raises_ssh_brute_force_alerts() {
     let path = test_data_path("loghub/Linux_2k.log");
     let (rules, _) = load_dir(&pack_path());
     let text = std::fs::read_to_string(path).unwrap();
@@ -349,7 +349,7 @@ proptest! {
     }
 
     #[test]
-    fn finalising_at_watermark_changes_no_alert(attempts in login_attempts()) {
+    fn allowed_lateness_does_not_change_alerts_for_ordered_events(attempts in login_attempts()) {
         let (rules, _) = load_dir(&pack_path());
         let mut events: Vec<Event> = attempts
             .iter()
@@ -368,7 +368,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_rule_files_never_panic(text in "\\PC*", condition in "[()a-c *|1of_and not them]{0,40}", key in "[a-z|]{0,30}", value in "\\PC{0,20}") {
+    fn rule_loader_never_panics_on_arbitrary_files(text in "\\PC*", condition in "[()a-c *|1of_and not them]{0,40}", key in "[a-z|]{0,30}", value in "\\PC{0,20}") {
         let _ = load_texts(vec![("a".into(), text)]);
         let rule = format!("title: t\nlogsource: {{}}\ndetection:\n  a:\n    {key:?}: {value:?}\n  condition: {condition:?}\n");
         let _ = load_texts(vec![("b".into(), rule)]);
@@ -396,7 +396,7 @@ fn failed_login_effects(logins: u64, user_count: u64) -> Vec<Effect> {
 }
 
 #[test]
-fn burst_raises_one_alert_with_exact_counts() {
+fn login_failure_burst_raises_one_alert_with_exact_counts() {
     for (logins, user_count) in [(23, 12), (1_000, 23), (1_000, 1)] {
         let effects = failed_login_effects(logins, user_count);
         let alerts = effects.iter().filter_map(|effect| match effect {
@@ -433,7 +433,7 @@ fn burst_raises_one_alert_with_exact_counts() {
 }
 
 #[test]
-fn key_limit_evicts_and_reports() {
+fn group_key_limit_evicts_keys_and_raises_coverage_alert() {
     let (rules, _) = load_dir(&pack_path());
     let mut detector = Detector::new(rules, DetectorOptions { keys_max: 8, ..DetectorOptions::default() });
     let events = (0..100).map(|n| {
@@ -449,7 +449,7 @@ fn key_limit_evicts_and_reports() {
 }
 
 #[test]
-fn earlier_event_moves_burst_start() {
+fn out_of_order_earlier_event_supersedes_burst_alert() {
     let (rules, _) = load_dir(&pack_path());
     let body = json!({"action": "login.failed", "outcome": "failure", "user": "ann", "address": "203.0.113.1"});
     let mut detector = Detector::new(rules, DetectorOptions::default());

@@ -29,7 +29,7 @@ fn load(correlations: &[(&str, &str)]) -> RuleSet {
 }
 
 #[test]
-fn check_reports_correlations_that_never_fire() {
+fn rule_check_reports_correlations_that_can_never_fire() {
     let rules = load(&[
         ("good", "type: event_count, rules: [a, dead], group-by: [src_endpoint.ip], condition: {gte: 2}"),
         ("typo", "type: event_count, rules: a, group-by: [src_endpoint.ipp], condition: {gte: 2}"),
@@ -97,7 +97,7 @@ fn explain_one(body: &str, actions: &[(u64, &str, &str)]) -> CorrelationExplanat
 }
 
 #[test]
-fn explanation_shows_best_result_per_group() {
+fn correlation_explanation_shows_closest_result_per_group() {
     let actions =
         [(0, "a", "ann"), (10, "a", "ann"), (20, "b", "bob"), (200, "a", "bob"), (210, "b", "bob"), (300, "a", "")];
     let explanation =
@@ -130,7 +130,7 @@ fn explanation_shows_best_result_per_group() {
 }
 
 #[test]
-fn nested_explanation_counts_input_alerts() {
+fn explanation_of_nested_correlation_counts_alerts_of_its_inputs() {
     let rules = load(&[
         ("often", "type: event_count, rules: a, group-by: [actor.user.name], condition: {gte: 2}"),
         ("above", "type: event_count, rules: often, group-by: [actor.user.name], condition: {gte: 2}"),
@@ -146,7 +146,7 @@ fn nested_explanation_counts_input_alerts() {
 }
 
 #[test]
-fn pack_correlations_are_explained() {
+fn explanations_of_built_in_correlations_show_whether_they_fired() {
     let (rules, _) = load_dir(&pack_path());
     let failed = |n: u64| {
         audit_event(
@@ -167,7 +167,7 @@ fn pack_correlations_are_explained() {
 }
 
 #[test]
-fn explanation_shows_pipeline_renames_and_conditions() {
+fn rule_explanation_shows_fields_and_conditions_from_pipeline() {
     let pipeline = "transformations:\n  - {type: field_name_mapping, mapping: {User: actor.user.name}}\n  - {type: add_condition, conditions: {zone: inner}}\n";
     let pipeline = Pipeline::parse(&"p.yml".into(), pipeline).unwrap();
     let text = "title: r\nlogsource: {}\ndetection: {s: {User: ann, other: 1}, condition: s}\n";

@@ -30,20 +30,20 @@ fn overlap_alerts(calls: &[(u64, u64)]) -> Vec<Vec<u64>> {
 }
 
 #[test]
-fn first_seen_fires_again_after_timespan() {
+fn first_seen_correlation_fires_again_after_quiet_timespan() {
     let events = [(10, "a"), (20, "b"), (3_000, "a"), (6_000, "a"), (6_001, "b"), (9_601, "a"), (5, "a")];
     let events = events.map(|(time_s, destination)| (time_s, json!({"to": destination})));
     assert_eq!(alert_times("type: first_seen, group-by: [to]", events), [[5], [20], [6_001], [9_601]]);
 }
 
 #[test]
-fn overlap_requires_simultaneous_calls() {
+fn overlap_correlation_fires_only_for_simultaneous_calls() {
     assert_eq!(overlap_alerts(&[(1, 5), (10, 40), (20, 50), (30, 60)]), [[40, 50, 60]]);
     assert!(overlap_alerts(&[(10, 20), (20, 30), (30, 40), (5, 50)]).is_empty());
 }
 
 #[test]
-fn missing_group_field_uses_default() {
+fn correlation_uses_default_value_for_missing_group_field() {
     let correlation = "type: event_count, group-by: [tenant], condition: {gte: 2}";
     let events = || [(1, json!({})), (2, json!({"tenant": "acme"})), (3, json!({}))];
     assert!(alert_times(correlation, events()).is_empty());
@@ -51,7 +51,7 @@ fn missing_group_field_uses_default() {
 }
 
 #[test]
-fn baseline_survives_restarts_and_appears_in_title() {
+fn correlation_baseline_survives_restarts_and_appears_in_alert_title() {
     let rules = std::sync::Arc::new(load_rules(
         "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: call}, condition: s}\n---\ntitle: Cost\n\
          correlation: {type: value_sum, rules: [a], group-by: [user], timespan: 1h, condition: {field: cost, gte: 10, times_usual: 3}}",
@@ -70,7 +70,7 @@ fn baseline_survives_restarts_and_appears_in_title() {
         // The last hour has not ended.
         (1..if day < 9 { 120 } else { 3 })
             .for_each(|step| detector.step(now_ms + step * 600_000, Input::Tick, &mut effects));
-        for (key, row) in detector.take_rows() {
+        for (key, row) in detector.take_changed_rows() {
             rows.remove(&key);
             rows.extend(row.map(|row| (key, row)));
         }
@@ -82,7 +82,7 @@ fn baseline_survives_restarts_and_appears_in_title() {
 }
 
 #[test]
-fn baseline_counts_batch_arriving_after_window() {
+fn baseline_correlation_includes_events_delivered_after_window_closed() {
     let rules = load_rules(
         "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: call}, condition: s}\n---\ntitle: Cost\n\
          correlation: {type: value_sum, rules: [a], timespan: 1h, condition: {field: cost, gte: 50, times_usual: 3}}",
@@ -129,7 +129,7 @@ fn coverage_warnings(correlation: &str, events: impl IntoIterator<Item = (u64, u
 }
 
 #[test]
-fn baseline_warns_of_event_in_closed_window() {
+fn baseline_correlation_warns_of_late_event_in_closed_window() {
     let correlation = "type: event_count, condition: {gte: 10, times_usual: 3}";
     let with_late_event = |late_s| {
         [(0, 0), (4_000, 4_000), (4_500, 4_500), (late_s, 4_510)]
@@ -144,7 +144,7 @@ fn baseline_warns_of_event_in_closed_window() {
 }
 
 #[test]
-fn overlap_warns_when_intervals_were_evicted() {
+fn overlap_correlation_warns_when_needed_intervals_were_evicted() {
     let call = |start_s: u64, end_s| (end_s, end_s, json!({"start": crate::support::NOW_MS + start_s * 1_000}));
     let calls =
         |last_start_s| (0..300).map(move |index| call(index * 10, index * 10 + 5)).chain([call(last_start_s, 3_100)]);
@@ -155,7 +155,7 @@ fn overlap_warns_when_intervals_were_evicted() {
 
 proptest! {
     #[test]
-    fn overlap_agrees_with_per_second_count(calls in prop::collection::vec((1..100_u64, 1..30_u64), 1..12)) {
+    fn overlap_correlation_agrees_with_naive_per_second_count(calls in prop::collection::vec((1..100_u64, 1..30_u64), 1..12)) {
         let calls: Vec<(u64, u64)> = calls.iter().map(|(start, length)| (*start, start + length)).collect();
         let running = |second: u64| calls.iter().filter(|(start, end)| (*start..*end).contains(&second)).count();
         prop_assert_eq!(overlap_alerts(&calls).len(), usize::from((0..130).any(|second| running(second) >= 3)));

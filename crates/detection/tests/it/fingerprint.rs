@@ -33,7 +33,7 @@ fn load(rules: &str, pipeline: &str, packs: &str) -> RuleSet {
 }
 
 #[test]
-fn every_relevant_setting_changes_content_hash() {
+fn rule_set_content_hash_changes_with_every_relevant_setting() {
     let texts = [RULES, PIPELINE, PACKS];
     let original = load(RULES, PIPELINE, PACKS);
     // The index of the text, the replaced part, its replacement, and whether the fingerprint must change.
@@ -71,7 +71,7 @@ fn every_relevant_setting_changes_content_hash() {
 }
 
 #[test]
-fn cosmetic_edits_keep_hashes() {
+fn cosmetic_rule_edits_keep_fingerprint_and_content_hash() {
     let original = load(RULES, PIPELINE, PACKS);
     for changed in [
         load(&format!("# A comment.\n{RULES}"), PIPELINE, PACKS),
@@ -84,14 +84,14 @@ fn cosmetic_edits_keep_hashes() {
 }
 
 #[test]
-fn quota_change_alters_every_shard_hash() {
+fn changing_alert_quota_changes_content_hash_of_every_shard() {
     let original = load(RULES, PIPELINE, PACKS);
     let changed = load(RULES, PIPELINE, &PACKS.replace("= 7", "= 8"));
     assert!((0..4).all(|shard| original.shard(shard, 4).content_hash() != changed.shard(shard, 4).content_hash()));
 }
 
 #[test]
-fn changed_from_includes_feeding_rules() {
+fn rule_set_diff_includes_inputs_of_changed_correlation() {
     let original = load(RULES, PIPELINE, PACKS);
     let changed_rules = |changed: &RuleSet| {
         let changed_rules = changed.changed_from(&original);
@@ -119,7 +119,7 @@ fn rules_for_fields(fields: &[(&str, &str)]) -> RuleSet {
 }
 
 #[test]
-fn linked_rules_change_and_revert_as_parts() {
+fn linked_rules_are_compared_and_reverted_as_one_unit() {
     let old = rules_for_fields(&[("one", "1"), ("two", "2"), ("three", "3"), ("four", "4")]);
     let new = rules_for_fields(&[("five", "5"), ("four", "4"), ("three", "33"), ("two", "22"), ("one", "1")]);
     let changes = old.changed_parts(&new);

@@ -17,7 +17,7 @@ fn alias_bomb() -> String {
 }
 
 #[test]
-fn alias_bomb_is_refused_before_expansion() {
+fn yaml_alias_bomb_is_rejected_before_expansion() {
     let good = "title: good\nlogsource: {}\ndetection:\n  s: &s {x: ['*a*']}\n  t: *s\n  condition: s and t\n---\n";
     let (rules, errors) = load_texts(vec![("r.yml".into(), format!("{good}{}", alias_bomb()))]);
     assert_eq!((rules.rules().len(), errors.len()), (1, 1));
@@ -29,7 +29,7 @@ fn alias_bomb_is_refused_before_expansion() {
 }
 
 #[test]
-fn oversized_test_case_is_refused() {
+fn rule_test_case_with_oversized_events_is_rejected() {
     let case = |size: usize| {
         let text = "x".repeat(size);
         format!("- {{name: n, expect: [], events: [{{json: {{x: {text}}}, count: 100000}}]}}\n")
@@ -53,7 +53,7 @@ fn rule_yaml(detection: &str) -> String {
 
 // Invariant (input): A small rule file never becomes large in memory.
 #[test]
-fn small_rule_files_need_bounded_memory() {
+fn small_rule_files_that_need_excessive_memory_are_rejected() {
     // A condition that names many selections many times.
     let selections: String = (0..15_000).map(|n| format!("  s{n}: {{x: 1}}\n")).collect();
     let condition = vec!["1 of s*"; 5_000].join(" or ");
@@ -91,7 +91,7 @@ fn small_rule_files_need_bounded_memory() {
 }
 
 #[test]
-fn too_many_rule_combinations_are_refused() {
+fn correlation_with_too_many_rule_combinations_is_rejected() {
     let names: Vec<String> = (0..256).map(|n| format!("r{n}")).collect();
     let rules: String = names
         .iter()
@@ -111,7 +111,7 @@ fn too_many_rule_combinations_are_refused() {
 }
 
 #[test]
-fn many_filters_stay_flat_and_limited() {
+fn filters_per_rule_are_limited_and_do_not_overflow_stack() {
     let filter = "---\ntitle: f\nlogsource: {}\nfilter:\n  rules: any\n  s: {y: 1}\n  condition: not s\n";
     let text = rule_yaml("  s: {x: 1}\n  condition: s")
         + &(0..5_000).map(|n| filter.replace("title: f", &format!("title: f{n}"))).collect::<String>();
@@ -125,7 +125,7 @@ fn many_filters_stay_flat_and_limited() {
 }
 
 #[test]
-fn reversed_correlation_chain_links() {
+fn long_correlation_chain_loads_when_defined_in_reverse_order() {
     let mut text = String::new();
     for n in (1..5_000).rev() {
         text += &format!(
@@ -139,7 +139,7 @@ fn reversed_correlation_chain_links() {
 }
 
 #[test]
-fn folder_scan_reports_skipped_entries() {
+fn rule_folder_scan_reports_skipped_files_and_folders() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &[u8]| {
         let path = folder.path().join(name);
@@ -299,7 +299,7 @@ proptest! {
 
     // Invariant (input): No rule file, pipeline or test case causes a panic, and each error names a line.
     #[test]
-    fn arbitrary_rule_files_report_valid_lines(text in fragment_text(), noise in "\\PC{0,80}") {
+    fn errors_for_arbitrary_rule_files_have_valid_line_numbers(text in fragment_text(), noise in "\\PC{0,80}") {
         for text in [text, noise] {
             let (_, errors) = load_texts(vec![("r.yml".into(), text.clone())]);
             for error in errors {
@@ -309,7 +309,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_documents_never_panic(
+    fn loading_and_checking_arbitrary_rule_documents_never_panics(
         detection in arbitrary_value(), condition in "(s|t|1 of s\\*|all of them|not|and|or|\\(|\\)| ){0,9}", correlation in arbitrary_value(), extra in (arbitrary_key(), arbitrary_value()),
     ) {
         let mut rule = json!({"title": "r", "logsource": {}, "detection": {"s": detection, "t": {"x": 1}, "condition": condition}});
@@ -324,7 +324,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_correlations_load_or_fail_once(
+    fn arbitrary_correlation_loads_or_reports_exactly_one_error(
         kind in one_of(&["event_count", "value_count", "temporal", "temporal_ordered", "value_sum", "value_avg", "value_median", "value_percentile", "x"]),
         bounds in proptest::collection::vec((one_of(&["gt", "gte", "lt", "lte", "eq", "neq", "field", "percentile", "expression", "x"]), arbitrary_value()), 0..4),
         timespan in "[0-9]{0,20}[smhdwMyx]?|\\PC{0,3}",
@@ -342,7 +342,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_pipelines_never_panic(
+    fn parsing_and_applying_arbitrary_sigma_pipelines_never_panics(
         steps in proptest::collection::vec((one_of(&["field_name_mapping", "field_name_prefix", "field_name_suffix", "change_logsource", "value_placeholders",
             "wildcard_placeholders", "add_condition", "drop_detection_item", "rule_failure", "x"]), proptest::collection::vec((arbitrary_key(), arbitrary_value()), 0..4)), 0..4),
         vars in arbitrary_value(), noise in fragment_text(),
@@ -363,7 +363,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_cases_pass_or_fail(case in arbitrary_value(), step in (arbitrary_key(), arbitrary_value()), noise in fragment_text()) {
+    fn rule_test_runner_reports_result_for_every_arbitrary_case(case in arbitrary_value(), step in (arbitrary_key(), arbitrary_value()), noise in fragment_text()) {
         let (rules, _) = load_texts(vec![("r.yml".into(), rule_yaml("  s: {x: 1}\n  condition: s"))]);
         let cases = json!([{"name": "n", "expect": [], "events": [{"json": case}, {step.0.as_str(): step.1}]}]);
         let test_report = report::run_tests(&rules, &[("a".to_owned(), cases.to_string()), ("b".to_owned(), noise)]);
@@ -371,7 +371,7 @@ proptest! {
     }
 
     #[test]
-    fn explanations_agree_with_matcher(rule_parts in arbitrary_value(), event in arbitrary_value()) {
+    fn rule_explanations_agree_with_compiled_matcher(rule_parts in arbitrary_value(), event in arbitrary_value()) {
         let text = json!({"title": "r", "logsource": {}, "detection": {"s": rule_parts, "t": {"x": null}, "condition": "s or not t"}});
         let (rules, _) = load_texts(vec![("r.yml".into(), text.to_string())]);
         let bytes = json!({"x": event}).to_string();
@@ -386,7 +386,7 @@ proptest! {
 }
 
 #[test]
-fn deep_nesting_is_refused_before_parsing() {
+fn deeply_nested_yaml_is_rejected_before_parsing() {
     for (text, reaches_parser) in [("[".repeat(60_000), false), ("{a: ".repeat(60_000), false), ("[".repeat(300), true)]
     {
         let (_, errors) = load_texts(vec![("a.yml".to_owned(), text)]);

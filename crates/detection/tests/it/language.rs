@@ -34,7 +34,7 @@ fn selection_errors(selection: &str, pipeline: &str) -> Vec<String> {
 const EMPTY_PIPELINE: &str = "name: nothing\n";
 
 #[test]
-fn unfilled_placeholder_refuses_rule() {
+fn rule_with_undefined_placeholder_is_rejected() {
     let rule = |selection: &str, condition: &str| {
         format!(
             "title: t\nlogsource: {{}}\ndetection:\n  all: {{a: 1}}\n  filter:\n    {selection}\n  condition: {condition}\n"
@@ -61,7 +61,7 @@ fn unfilled_placeholder_refuses_rule() {
 }
 
 #[test]
-fn escaped_percent_is_literal() {
+fn escaped_percent_sign_in_expanded_value_matches_literally() {
     let text = "title: t\nlogsource: {}\ndetection:\n  s: {field|expand: '\\%plain%name%'}\n  condition: s\n";
     let rules = load_clean(text, "vars: {name: [x, y]}\ntransformations: [{type: value_placeholders}]\n");
     assert_eq!(hits(&rules, &json!({"field": "%plainx"})), [0]);
@@ -137,7 +137,7 @@ fn is_allowed(first: &str, second: &str) -> bool {
 }
 
 #[test]
-fn incompatible_modifier_pairs_are_refused() {
+fn incompatible_pairs_of_sigma_modifiers_are_rejected() {
     let filled = "vars: {x: [value]}\ntransformations: [{type: value_placeholders}]\n";
     for first in MODIFIERS {
         for second in MODIFIERS {
@@ -171,7 +171,7 @@ fn incompatible_modifier_pairs_are_refused() {
 }
 
 #[test]
-fn encoding_applies_after_unescaping() {
+fn encoding_modifiers_apply_after_unescaping_and_dash_expansion() {
     let hits = |selection: &str, text: &str| {
         let rule = format!("title: t\nlogsource: {{}}\ndetection:\n  s:\n    {selection}\n  condition: s\n");
         !hits(&load_clean(&rule, EMPTY_PIPELINE), &json!({"x": text})).is_empty()
@@ -199,7 +199,7 @@ fn encoding_applies_after_unescaping() {
 }
 
 #[test]
-fn empty_selections_are_refused() {
+fn rule_with_empty_selection_is_rejected() {
     let rule = |detection: &str| format!("title: t\nlogsource: {{}}\ndetection: {{{detection}}}\n");
     let noise = "transformations: [{type: drop_detection_item, fields: [Noise]}]\n";
     for (detection, pipeline, expected) in [
@@ -218,7 +218,7 @@ fn empty_selections_are_refused() {
 const BASE_RULE: &str = "title: r\nname: r\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
 
 #[test]
-fn filter_must_name_its_targets() {
+fn sigma_filter_without_target_rules_is_rejected() {
     let filter = |rules: &str| {
         format!(
             "{BASE_RULE}---\ntitle: f\nlogsource: {{product: p}}\nfilter:\n{rules}  only: {{y: 1}}\n  condition: only\n"
@@ -255,7 +255,7 @@ fn alerting_rules(rules: &RuleSet, bodies: &[Value]) -> Vec<String> {
 }
 
 #[test]
-fn pipeline_renames_correlation_fields() {
+fn pipeline_field_mapping_also_applies_to_correlation_fields() {
     let rule = "title: r\nname: r\nlogsource: {}\ndetection: {s: {User|exists: true}, condition: s}\n---\n";
     let correlation = |name: &str, body: &str| {
         format!("title: {name}\nname: {name}\ncorrelation: {{rules: r, timespan: 60s, {body}}}\n---\n")
@@ -276,7 +276,7 @@ fn pipeline_renames_correlation_fields() {
 }
 
 #[test]
-fn mapped_field_is_missing_if_all_names_are() {
+fn field_mapped_to_several_names_is_null_only_if_all_absent() {
     let rule =
         |selection: &str| format!("title: t\nlogsource: {{}}\ndetection: {{s: {{{selection}}}, condition: s}}\n");
     let holds =
@@ -297,7 +297,7 @@ fn mapped_field_is_missing_if_all_names_are() {
 }
 
 #[test]
-fn filter_may_use_rule_or_event_names() {
+fn sigma_filter_accepts_original_or_mapped_field_names() {
     let pipeline = format!(
         "{RENAMING_PIPELINE}  - {{type: change_logsource, product: q, rule_conditions: [{{type: logsource, product: p}}]}}\n"
     );
@@ -316,7 +316,7 @@ fn filter_may_use_rule_or_event_names() {
 }
 
 #[test]
-fn generate_and_alerts_keep_inputs_alerting() {
+fn generate_or_alerts_flag_lets_correlation_inputs_raise_alerts() {
     let rule = |extra_keys: &str| {
         format!("title: r\nname: r\nlogsource: {{}}\n{extra_keys}detection: {{s: {{x: 1}}, condition: s}}\n---\n")
     };
@@ -368,7 +368,7 @@ fn extended_condition_must_use_all_listed_rules() {
 }
 
 #[test]
-fn errors_point_at_offending_line() {
+fn rule_errors_point_at_offending_line() {
     let text = "title: no condition without a selection\ndescription: the condition is wrong\nlogsource: {}\ndetection:\n  s: {x: 1}\n  condition: s and t\n\
         --- {title: u, name: u, logsource: {}, detection: {s: {x: 1}, condition: s}}\n---\n%YAML 1.2\n---\n\
         title: v\nname: v\nlogsource: {}\ndetection: {s: {x: 1}, condition: s}\n---\n\
@@ -387,7 +387,7 @@ fn errors_point_at_offending_line() {
 }
 
 #[test]
-fn overlong_title_id_or_tag_is_refused() {
+fn rule_with_overlong_title_id_or_tag_is_rejected() {
     let rule_with = |key: &str, value: &str| {
         format!("title: t\n{key}: {value}\nlogsource: {{}}\ndetection: {{s: {{f: 1}}, condition: s}}\n")
             .replace("title: t\ntitle:", "title:")

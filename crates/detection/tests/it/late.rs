@@ -49,7 +49,7 @@ fn raised_alerts(effects: Vec<Effect>) -> Vec<Arc<Alert>> {
 const COUNT_OF_THREE: &str = "type: event_count, condition: {gte: 3}";
 
 #[test]
-fn late_event_joins_open_state() {
+fn late_event_is_correlated_directly_while_window_is_open() {
     // The group has been observed for longer than the timespan, and no window after the late event is finalised.
     let mut detector = Detector::new(rules_with(COUNT_OF_THREE), options());
     let events =
@@ -61,7 +61,7 @@ fn late_event_joins_open_state() {
 }
 
 #[test]
-fn event_behind_finalised_state_is_reprocessed() {
+fn event_older_than_finalised_correlation_state_is_reprocessed() {
     for (correlation, expected) in [
         (COUNT_OF_THREE, 1),
         ("type: event_count, condition: {eq: 3}", 1),
@@ -105,7 +105,7 @@ fn event_behind_finalised_state_is_reprocessed() {
 }
 
 #[test]
-fn reprocessing_covers_own_group_and_dependents() {
+fn reprocessing_alerts_only_for_affected_group_and_dependent_correlations() {
     let mut text = "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: a}, condition: s}\n".to_owned();
     for (name, input, group) in
         [("x", "a", "user"), ("other", "a", "user"), ("above", "x", "user"), ("host", "a", "host")]
@@ -136,7 +136,7 @@ fn reprocessing_covers_own_group_and_dependents() {
 }
 
 #[test]
-fn future_timestamps_are_clamped_and_flagged() {
+fn future_event_timestamps_are_clamped_and_alert_is_flagged() {
     let mut detector = Detector::new(rules_with(COUNT_OF_THREE), options());
     let ahead = |n: u64| plain_event(n, NOW_MS + 3_600_000, json!({"kind": "a", "user": "ann"}));
     let (alerts, _) = process_events(&mut detector, &[ahead(0), ahead(1), ahead(2)]);
@@ -162,7 +162,7 @@ fn process_live(detector: &mut Detector, events: &[Event]) -> (Vec<Effect>, Vec<
 }
 
 #[test]
-fn clamping_ignores_read_time() {
+fn timestamp_clamping_depends_on_receipt_time_not_processing_time() {
     let ahead = host_event("h", 0, (0, 70, "a", "ann"));
     for read_s in [0, 20, 600] {
         let mut detector = Detector::new(rules_with(COUNT_OF_THREE), options());
@@ -174,7 +174,7 @@ fn clamping_ignores_read_time() {
 }
 
 #[test]
-fn lagging_reader_closes_no_window_early() {
+fn detector_with_backlog_does_not_close_windows_early() {
     for (correlation, expected) in [(COUNT_OF_THREE, 1), ("type: temporal, condition: a and not b", 0)] {
         let mut detector = Detector::new(rules_with(correlation), options());
         let mut effects = Vec::new();
@@ -194,7 +194,7 @@ fn lagging_reader_closes_no_window_early() {
 }
 
 #[test]
-fn event_for_expired_key_is_reprocessed() {
+fn delayed_event_for_expired_group_key_is_reprocessed() {
     // Two of three events arrive, then the forwarder is offline for seven minutes, then the third arrives, which
     // happened one second after the second.
     let events = [host_event("h", 0, (0, 0, "a", "ann")), host_event("h", 1, (1, 1, "a", "ann"))];
@@ -207,7 +207,7 @@ fn event_for_expired_key_is_reprocessed() {
     }
     assert_eq!(detector.counts().keys, 0, "the idle key has expired");
     // The same holds after a failover.
-    let rows = detector.take_rows().into_iter().filter_map(|(key, row)| Some((key, row?)));
+    let rows = detector.take_changed_rows().into_iter().filter_map(|(key, row)| Some((key, row?)));
     let mut detector = Detector::restore(rules_with(COUNT_OF_THREE), options(), rows).unwrap().0;
     let (_, spans) = process_live(&mut detector, std::slice::from_ref(&third));
     assert_eq!(spans.len(), 1);
@@ -217,7 +217,7 @@ fn event_for_expired_key_is_reprocessed() {
 }
 
 #[test]
-fn lagging_host_correlates_with_live_host() {
+fn events_of_lagging_and_live_hosts_are_correlated() {
     let mut detector = Detector::new(rules_with("type: temporal"), options());
     // The relay of host b is two minutes behind, and the detector has learned this delay.
     let events = [
@@ -258,7 +258,7 @@ fn old_event_from_new_host_is_reprocessed() {
 }
 
 #[test]
-fn replayed_log_alerts_once() {
+fn reprocessing_replayed_log_raises_no_duplicate_alert() {
     let rules = rules_with(COUNT_OF_THREE);
     let mut detector = Detector::new(rules.clone(), options());
     let mut events =
@@ -275,7 +275,7 @@ fn replayed_log_alerts_once() {
 }
 
 #[test]
-fn stalled_or_lagging_stream_blocks_no_other() {
+fn stalled_or_lagging_stream_does_not_block_other_streams() {
     for (is_stalled, expected_warnings) in [(true, 1), (false, 0)] {
         let mut detector = Detector::new(rules_with("type: event_count, condition: {lt: 3}"), options());
         let mut effects = Vec::new();
@@ -305,7 +305,7 @@ fn stalled_or_lagging_stream_blocks_no_other() {
 }
 
 #[test]
-fn evicted_stream_windows_close_by_clock() {
+fn windows_of_evicted_stream_are_closed_by_clock() {
     let mut detector = Detector::new(rules_with("type: event_count, condition: {lt: 3}"), options());
     let mut effects = Vec::new();
     detector.step(0, Input::Event(host_event("first", 0, (0, 0, "a", "ann"))), &mut effects);
@@ -359,7 +359,7 @@ fn late_negated_event_withdraws_alert() {
 }
 
 #[test]
-fn evictions_are_reported_immediately_then_hourly() {
+fn state_evictions_raise_coverage_alert_immediately_then_hourly() {
     let mut detector = Detector::new(rules_with(COUNT_OF_THREE), DetectorOptions { entries_max: 20, ..options() });
     let mut effects = Vec::new();
     for n in 0..200 {
@@ -386,7 +386,7 @@ fn evictions_are_reported_immediately_then_hourly() {
 }
 
 #[test]
-fn dedup_id_overflow_is_reported() {
+fn exceeding_deduplication_id_limit_raises_coverage_alert() {
     let mut detector = Detector::new(rules_with(COUNT_OF_THREE), DetectorOptions { dedup_ids_max: 4, ..options() });
     let mut effects = Vec::new();
     for n in 0..10 {
@@ -402,7 +402,7 @@ fn dedup_id_overflow_is_reported() {
 }
 
 #[test]
-fn duplicate_behind_watermark_counts_once() {
+fn duplicate_event_older_than_watermark_is_counted_once() {
     let count_of_two = "type: event_count, condition: {gte: 2}";
     let event_with_uid = |sequence: u64, second: u64, user: &str, uid: &str| {
         let fields = json!({"kind": "a", "user": user, "metadata.uid": uid});
@@ -440,7 +440,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn arbitrarily_late_events_miss_no_alert(
+    fn reprocessing_recovers_alerts_for_arbitrarily_late_events(
         specs in proptest::collection::vec((0_u64..400, any::<bool>(), 0_u8..3, any::<u16>()), 1..30),
         kind in 0..3_usize,
     ) {

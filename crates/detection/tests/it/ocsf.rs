@@ -36,7 +36,7 @@ fn has_attribute(schema: &Value, class: &str, name: &str) -> bool {
 }
 
 #[test]
-fn primary_mapped_names_exist_in_schema() {
+fn ocsf_pipeline_maps_fields_to_attributes_in_ocsf_schema() {
     let schema = include_str!("../../../../tests/third-party/ocsf/schema.json");
     let schema: Value = serde_json::from_str(schema).unwrap();
     let pipeline: Value = serde_yaml_ng::from_str(include_str!("../../src/sigma/ocsf.yml")).unwrap();
@@ -80,7 +80,7 @@ fn assert_match(category: &str, selection: &str, event: &Value, expected: bool) 
 }
 
 #[test]
-fn actor_and_target_fields_map_separately() {
+fn ocsf_pipeline_maps_actor_and_target_fields_separately() {
     let script = || json!({"class_uid": 1001, "actor": {"process": {"file": {"path": "C:\\Windows\\wscript.exe"}}}, "file": {"path": "C:\\a.js"}});
     assert_labelled_match(
         "file_event",
@@ -97,7 +97,7 @@ fn actor_and_target_fields_map_separately() {
 }
 
 #[test]
-fn values_map_to_ocsf_values() {
+fn ocsf_pipeline_translates_sigma_values_to_ocsf_values() {
     let outbound = || json!({"connection_info": {"direction": "Outbound", "direction_id": 2}});
     assert_labelled_match("network_connection", "{Initiated: 'true'}", outbound(), true);
     assert_labelled_match("network_connection", "{Initiated: true}", outbound(), true);
@@ -116,7 +116,7 @@ fn values_map_to_ocsf_values() {
 }
 
 #[test]
-fn ocsf_class_implies_log_source() {
+fn sigma_log_source_is_derived_from_ocsf_class() {
     let process_launch = |os: u32, activity: u32| json!({"class_uid": 1007, "activity_id": activity, "device": {"os": {"type_id": os}}, "process": {"cmd_line": "x"}});
     assert_match("process_creation", "{CommandLine: x}", &process_launch(100, 1), true);
     assert_match("process_creation", "{CommandLine: x}", &process_launch(200, 1), false);

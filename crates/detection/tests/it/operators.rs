@@ -68,7 +68,7 @@ const B: usize = 1;
 const C: usize = 2;
 
 #[test]
-fn bounded_counts_use_tumbling_windows() {
+fn event_count_with_upper_bound_uses_tumbling_windows() {
     let observations: &[Observation] = &[(0, A, 1), (10, A, 2), (20, A, 3), (100, A, 4), (170, A, 5)];
     assert_alerts(1, "type: event_count, condition: {lt: 2}", observations, &[&[100], &[170]]);
     assert_alerts(1, "type: event_count, condition: {lte: 3}", observations, &[&[0, 10, 20], &[100], &[170]]);
@@ -80,7 +80,7 @@ fn bounded_counts_use_tumbling_windows() {
 }
 
 #[test]
-fn value_count_supports_several_fields() {
+fn value_count_correlation_supports_several_fields() {
     let observations: &[Observation] = &[(0, A, 1), (1, A, 1), (2, B, 1), (3, A, 2), (100, A, 7)];
     assert_alerts(2, "type: value_count, condition: {field: value, lt: 2}", observations, &[&[100]]);
     assert_alerts(2, "type: value_count, condition: {field: [kind, value], gte: 3}", observations, &[&[1, 2, 3]]);
@@ -88,7 +88,7 @@ fn value_count_supports_several_fields() {
 }
 
 #[test]
-fn aggregates_compute_expected_values() {
+fn sum_average_median_and_percentile_correlations_raise_expected_alerts() {
     let observations: &[Observation] = &[(0, A, 10), (5, A, 20), (10, A, 60), (80, A, 100), (200, A, 3)];
     assert_alerts(1, "type: value_sum, condition: {field: value, gte: 80}", observations, &[&[5, 10], &[80]]);
     assert_alerts(1, "type: value_sum, condition: {field: value, gt: 80}", observations, &[&[0, 5, 10], &[80]]);
@@ -109,7 +109,7 @@ fn aggregates_compute_expected_values() {
 }
 
 #[test]
-fn temporal_counts_respect_bounds_and_order() {
+fn temporal_correlations_respect_bounds_and_rule_order() {
     let observations: &[Observation] = &[(0, A, 0), (1, B, 0), (100, B, 0), (101, A, 0), (200, C, 0)];
     assert_alerts(3, "type: temporal, condition: {gte: 2}", observations, &[&[0, 1], &[100, 101]]);
     assert_alerts(3, "type: temporal, condition: {lt: 2}", observations, &[&[200]]);
@@ -119,7 +119,7 @@ fn temporal_counts_respect_bounds_and_order() {
 }
 
 #[test]
-fn extended_conditions_support_and_or_not() {
+fn temporal_correlation_conditions_support_boolean_operators() {
     let observations: &[Observation] = &[(0, A, 0), (1, C, 0), (100, B, 0), (101, C, 0), (200, C, 0)];
     assert_alerts(3, "type: temporal, condition: (a or b) and c", observations, &[&[0, 1], &[100, 101]]);
     assert_alerts(
@@ -153,7 +153,7 @@ fn extended_conditions_support_and_or_not() {
 }
 
 #[test]
-fn closed_windows_feed_other_correlations() {
+fn closed_correlation_windows_are_input_to_nested_correlations() {
     let text = |outer_condition: &str| {
         format!(
             "title: a\nname: a\nlogsource: {{}}\ndetection: {{s: {{kind: a}}, condition: s}}\n---\n\
@@ -170,7 +170,7 @@ fn closed_windows_feed_other_correlations() {
 }
 
 #[test]
-fn windows_sharing_one_event_count_separately() {
+fn nested_correlation_counts_each_window_even_with_shared_events() {
     let text = "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: a}, condition: s}\n---\n\
         title: b\nname: b\nlogsource: {}\ndetection: {s: {kind: b}, condition: s}\n---\n\
         title: few\nname: few\ncorrelation: {type: event_count, rules: a, group-by: user, timespan: 60s, condition: {lt: 3}}\n---\n\
@@ -198,7 +198,7 @@ fn windows_sharing_one_event_count_separately() {
 }
 
 #[test]
-fn idle_stream_window_closes() {
+fn correlation_window_closes_after_stream_becomes_idle() {
     let rules = rules_with(2, "type: temporal, condition: a and not b");
     let mut detector = Detector::new(rules, DetectorOptions::default());
     let mut effects = Vec::new();
@@ -215,7 +215,7 @@ fn idle_stream_window_closes() {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn specification_examples_raise_alerts() {
+fn correlation_examples_from_sigma_specification_raise_alerts() {
     let folder = support::test_data_path("sigma/schema/correlation");
     let base = |name: &str| {
         format!("title: {name}\nname: {name}\nlogsource: {{}}\ndetection: {{s: {{rid: {name}}}, condition: s}}\n---\n")
@@ -409,7 +409,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn operators_match_definition_in_any_order(
+    fn correlation_operators_match_naive_definition_in_any_arrival_order(
         operator in 0..OPERATORS.len(),
         specs in proptest::collection::btree_map(0_u64..600, (0..3_usize, 0..5_i64, 0_u64..30_000, any::<bool>(), 0..8_u8), 1..40),
     ) {
@@ -435,7 +435,7 @@ proptest! {
             detector.step(received_ms, Input::Event(Event { received_ms, ..event }), &mut effects);
             detector.step(NOW_MS + time_ms, Input::Tick, &mut effects);
             if restart {
-                for (key, row) in detector.take_rows() {
+                for (key, row) in detector.take_changed_rows() {
                     match row {
                         Some(row) => store.insert(key, row),
                         None => store.remove(&key),

@@ -98,12 +98,12 @@ fn find_omissions(folder: &Path) -> BTreeSet<String> {
 }
 
 #[test]
-fn rules_have_cases_runbooks_and_current_tags() {
+fn built_in_rules_have_test_cases_runbooks_and_current_tags() {
     assert_eq!(find_omissions(&pack_path()), BTreeSet::new());
 }
 
 #[test]
-fn planted_omissions_are_found() {
+fn rule_pack_completeness_check_detects_injected_omissions() {
     let copy_pack = |to: &Path| {
         for folder in ["", "tests", "runbooks"] {
             std::fs::create_dir_all(to.join(folder)).unwrap();
@@ -139,7 +139,7 @@ fn planted_omissions_are_found() {
 }
 
 #[test]
-fn pack_has_required_and_experimental_rules() {
+fn built_in_pack_has_required_rules_and_expected_experimental_ones() {
     let (rules, _) = load_dir(&pack_path());
     let alerting = alerting_headers(&rules);
     for id in REQUIRED_RULES {
@@ -152,7 +152,7 @@ fn pack_has_required_and_experimental_rules() {
 }
 
 #[test]
-fn every_pack_rule_can_fire() {
+fn every_built_in_rule_can_fire() {
     let (rules, errors) = load_dir(&pack_path());
     let report = check(&rules, &errors, &EventCatalog::platform());
     let findings: Vec<_> =

@@ -72,7 +72,7 @@ fn alert_count(alerts: &BTreeMap<AlertId, Arc<Alert>>, tenant: &str, rule: &str)
 }
 
 #[test]
-fn tenants_correlate_separately_and_platform_jointly() {
+fn tenant_rules_correlate_per_tenant_and_platform_rules_across_tenants() {
     let rules = load_clean(TWO_PACKS, &[]);
     let alerts = detect(&rules, [denials("acme", 0, 2), denials("globex", 2, 2)].concat());
     assert_eq!((alert_count(&alerts, "acme", "denied"), alert_count(&alerts, "globex", "denied")), (2, 2));
@@ -99,7 +99,7 @@ fn alert_id_depends_on_tenant() {
 }
 
 #[test]
-fn tenant_gets_only_assigned_packs() {
+fn tenant_gets_only_rule_packs_assigned_to_it() {
     let toml = TWO_PACKS.replace("[\"*\"]", "[\"acme\"]");
     let rules = load_clean(&toml, &[]);
     let alerts = detect(&rules, [denials("acme", 0, 1), denials("globex", 1, 1)].concat());
@@ -108,7 +108,7 @@ fn tenant_gets_only_assigned_packs() {
 }
 
 #[test]
-fn tenant_filter_affects_no_other_tenant() {
+fn tenant_rule_filter_affects_no_other_tenant() {
     let filter = "title: not the scanner\nlogsource: {product: holdfast}\nfilter:\n  rules: [denied]\n  s: {src_endpoint.ip: 203.0.113.9}\n  condition: not s\n";
     let toml = format!("{TWO_PACKS}\n[[tenant]]\nname = \"acme\"\n");
     let rules = load_clean(&toml, &[("tenants/acme/f.yml", filter)]);
@@ -124,7 +124,7 @@ fn tenant_filter_affects_no_other_tenant() {
 }
 
 #[test]
-fn tenant_filters_use_pack_pipeline() {
+fn tenant_filters_use_field_mapping_of_rule_pack() {
     let renames =
         "transformations: [{type: field_name_mapping, mapping: {User: actor.user.name, Operation: api.operation}}]\n";
     let pack = "title: Denied\nname: denied\nlogsource: {product: holdfast}\ndetection: {s: {Operation: denied}, condition: s}\nalerts: true\n";
@@ -149,7 +149,7 @@ fn tenant_filters_use_pack_pipeline() {
 }
 
 #[test]
-fn tenant_rules_see_only_own_events() {
+fn tenant_rules_match_only_events_of_that_tenant() {
     let tenant_rules = "title: Twice\nname: twice\ncorrelation: {type: event_count, rules: [denied], group-by: [actor.user.name], timespan: 5m, condition: {gte: 2}}\n---\n\
         title: Mine\nname: mine\nlogsource: {product: holdfast}\ndetection: {s: {api.operation: denied}, condition: s}\n";
     let toml =
@@ -165,7 +165,7 @@ fn tenant_rules_see_only_own_events() {
 }
 
 #[test]
-fn disabled_rules_raise_no_tenant_alerts() {
+fn rule_disabled_by_tenant_raises_no_alerts_for_it() {
     let toml = format!(
         "{TWO_PACKS}\n[[tenant]]\nname = \"acme\"\ndisable = [\"often\"]\n[[tenant]]\nname = \"globex\"\ndisable = [\"denied\"]\n"
     );
@@ -179,7 +179,7 @@ fn disabled_rules_raise_no_tenant_alerts() {
 }
 
 #[test]
-fn correlation_with_id_is_disabled_by_name() {
+fn correlation_that_has_id_can_be_disabled_by_name() {
     const ID: &str = "0e95725d-7320-415d-80f7-004da920fc11";
     let toml = format!("{TWO_PACKS}\n[[tenant]]\nname = \"acme\"\ndisable = [\"often\"]\n");
     let shared = SHARED_RULES.replace("name: often", &format!("id: {ID}\nname: often"));
@@ -202,7 +202,7 @@ fn exceeded_alert_quota_is_reported_once() {
     );
     assert_eq!(detector.counts().over_quota, 4);
     // After a restart the detector continues where it was and repeats no alert.
-    let rows = detector.take_rows().into_iter().filter_map(|(key, bytes)| Some((key, bytes?)));
+    let rows = detector.take_changed_rows().into_iter().filter_map(|(key, bytes)| Some((key, bytes?)));
     let (mut restored, _) = Detector::restore(rules, DetectorOptions::default(), rows).unwrap();
     let after_restart = run_detector(&mut restored, denials("acme", 9, 3)).alerts;
     assert_eq!(
@@ -232,7 +232,7 @@ fn rules_over_tenant_quota_are_refused() {
 }
 
 #[test]
-fn tenant_alerts_omit_text_by_default() {
+fn tenant_alerts_omit_event_text_by_default() {
     let toml = format!("{TWO_PACKS}\n[[tenant]]\nname = \"open\"\nalerts_show_text = true\n");
     let rules = load_clean(&toml, &[]);
     let alerts = detect(&rules, [denials("acme", 0, 1), denials("open", 1, 1)].concat());
@@ -243,7 +243,7 @@ fn tenant_alerts_omit_text_by_default() {
 }
 
 #[test]
-fn platform_alerts_omit_tenant_text() {
+fn platform_alerts_omit_text_of_tenant_events() {
     let (rules, errors) = detection::rules::load_texts(vec![("a.yml".into(), SHARED_RULES.into())]);
     assert!(errors.is_empty(), "{errors:?}");
     let alerts = detect(&rules, [denials("acme", 0, 3), denials("platform", 3, 1)].concat());
@@ -255,7 +255,7 @@ fn platform_alerts_omit_tenant_text() {
 }
 
 #[test]
-fn tenants_share_compiled_predicates() {
+fn identical_tenant_rules_share_compiled_predicates() {
     let mut toml = TWO_PACKS.to_owned();
     let before = load_clean(&toml, &[]).matcher().size();
     for number in 0..200 {
@@ -267,7 +267,7 @@ fn tenants_share_compiled_predicates() {
 }
 
 #[test]
-fn packs_toml_errors_name_their_line() {
+fn packs_toml_errors_include_line_number() {
     for (toml, expected) in [
         ("[[pack]]\nname = \"a\"\nfolders = [\"shared\"]\ncolour = 1\n", "packs.toml:4: unknown field `colour`"),
         ("[[pack]]\nname = \"a\"\nfolders = [\"nowhere\"]\n", "packs.toml:1: nowhere: no such folder"),
@@ -288,7 +288,7 @@ fn packs_toml_errors_name_their_line() {
 }
 
 #[test]
-fn shadow_rules_count_without_alerting() {
+fn rules_in_shadow_mode_count_alerts_without_raising_them() {
     let toml = TWO_PACKS.replace("tenants = [\"*\"]\n", "tenants = [\"*\"]\nshadow = true\n");
     let mut detector = Detector::new(load_clean(&toml, &[]), DetectorOptions::default());
     let mut effects = Vec::new();
@@ -304,7 +304,7 @@ fn shadow_rules_count_without_alerting() {
 }
 
 #[test]
-fn sharded_tenant_rules_raise_same_alerts() {
+fn sharding_does_not_change_alerts_of_tenant_rules() {
     let toml = format!("{TWO_PACKS}\n[[tenant]]\nname = \"acme\"\n");
     let filter = "title: f\nlogsource: {product: holdfast}\nfilter:\n  rules: [viewed]\n  s: {actor.user.name: bob}\n  condition: s\n";
     let rules = load_clean(&toml, &[("tenants/acme/f.yml", filter)]);
@@ -317,7 +317,7 @@ fn sharded_tenant_rules_raise_same_alerts() {
 }
 
 #[test]
-fn tenant_subset_raises_exactly_its_alerts() {
+fn rule_subset_for_tenant_raises_exactly_that_tenants_alerts() {
     let tenant_rules = "title: Twice\nname: twice\ncorrelation: {type: event_count, rules: [denied], group-by: [actor.user.name], timespan: 5m, condition: {gte: 2}}\n---\n\
         title: f\nlogsource: {product: holdfast}\nfilter:\n  rules: [viewed]\n  s: {actor.user.name: bob}\n  condition: s\n";
     let toml =
@@ -362,7 +362,7 @@ fn tenant_listing_shows_rules_and_limits() {
 }
 
 #[test]
-fn rule_is_not_withdrawn_while_id_remains() {
+fn reassigning_pack_withdraws_rules_only_from_affected_tenant() {
     let pack =
         |name: &str, tenant: &str| format!("[[pack]]\nname = '{name}'\nfolders = ['shared']\ntenants = ['{tenant}']\n");
     let rules_for =

@@ -143,7 +143,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn raw_and_parsed_events_have_same_effects(
+    fn detector_gives_same_effects_for_raw_and_parsed_events(
         rules in proptest::collection::vec(random::rule(), 1..6),
         events in proptest::collection::vec(raw_event(), 1..40),
     ) {
@@ -155,7 +155,7 @@ proptest! {
     }
 
     #[test]
-    fn pack_treats_raw_and_parsed_events_alike(events in proptest::collection::vec(raw_event(), 1..120)) {
+    fn built_in_rules_treat_raw_and_parsed_events_alike(events in proptest::collection::vec(raw_event(), 1..120)) {
         let mut pair = DetectorPair::new(load_dir(&pack_path()).0);
         for raw in &events {
             pair.process(NOW_MS, raw);
@@ -164,7 +164,7 @@ proptest! {
 }
 
 #[test]
-fn oversized_event_is_rejected_on_both_paths() {
+fn oversized_event_is_rejected_by_detector_and_normaliser() {
     let mut pair = DetectorPair::new(load_dir(&pack_path()).0);
     for source in [SourceKind::Audit, SourceKind::Ndjson, SourceKind::Syslog] {
         let bytes = vec![b' '; RAW_SIZE_BYTES_MAX + 1].into();
@@ -175,7 +175,7 @@ fn oversized_event_is_rejected_on_both_paths() {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn real_events_agree_raw_and_parsed() {
+fn real_windows_events_give_same_effects_raw_and_parsed() {
     let archive = unpack_archive("sigma/sigmahq-rules.tar.gz");
     let (rules, _) = load_tree(&archive.path().join("rules"), &Pipeline::default());
     let lines = decompress("load/otrf_win_20k_mixed.ndjson.gz");

@@ -135,7 +135,7 @@ proptest! {
 }
 
 #[test]
-fn only_match_records_leave_region() {
+fn cross_region_correlation_exports_only_match_records() {
     let events: Vec<Event> = (0..3).map(|n| event(n, n * 1_000, 1, true)).collect();
     let (records, raised) = run_region(rules().across_regions(), &events);
     assert_eq!(raised, BTreeSet::from(["here".to_owned()]), "local correlations still raise alerts");
@@ -152,7 +152,7 @@ fn only_match_records_leave_region() {
 }
 
 #[test]
-fn match_record_audit_event_sends_no_record() {
+fn audit_event_about_sent_match_record_causes_no_further_record() {
     let text = "title: Any\nname: any\nlogsource: {product: holdfast}\ndetection: {s: {api.operation: '*'}, condition: s}\n\
                ---\ntitle: Many\nname: many\nacross_regions: true\n\
                correlation: {type: event_count, rules: [any], timespan: 1m, condition: {gte: 2}}\n";
@@ -163,7 +163,7 @@ fn match_record_audit_event_sends_no_record() {
 }
 
 #[test]
-fn only_platform_correlations_span_regions() {
+fn across_regions_is_allowed_only_for_platform_correlations() {
     let rule =
         "title: A\nname: a\nacross_regions: true\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
     let (_, errors) = load_texts(vec![("a.yml".to_owned(), rule.to_owned())]);

@@ -30,7 +30,7 @@ const NO_ADMINS: &str = "---\ntitle: No admins\nlogsource: {product: p}\nfilter:
      Host|startswith: adm\n  condition: not admins\n";
 
 #[test]
-fn explanation_lists_selections_with_values() {
+fn rule_explanation_lists_selections_with_event_values() {
     let rules = load_rules(SHELL);
     let event = event(&json!({"product": "p", "Image": "C:\\bash", "User": "ann"}));
     let explanation = explain(&rules, 0, &event).unwrap();
@@ -65,7 +65,7 @@ fn explanation_lists_selections_with_values() {
 }
 
 #[test]
-fn filter_removes_match_and_is_explained() {
+fn sigma_filter_suppresses_match_and_appears_in_explanation() {
     let filtered = load_rules(&(SHELL.to_owned() + NO_ADMINS));
     let body = |host: &str| json!({"product": "p", "Image": "C:\\bash", "User": "root", "Host": host});
     assert_eq!((hits(&filtered, &body("web1")), hits(&filtered, &body("adm1"))), (vec![0], vec![]));
@@ -84,7 +84,7 @@ fn filter_removes_match_and_is_explained() {
 }
 
 #[test]
-fn check_reports_rules_that_never_match() {
+fn rule_check_reports_rules_that_can_never_match() {
     let rule = |title: &str, detection: &str| {
         format!("title: {title}\nlogsource: {{product: holdfast}}\ndetection: {{{detection}}}\n---\n")
     };
@@ -139,7 +139,7 @@ fn check_reports_rules_that_never_match() {
 }
 
 #[test]
-fn pack_passes_check_and_test_reports() {
+fn built_in_pack_passes_rule_check_and_test_runner() {
     let (rules, errors) = load_dir(&pack_path());
     let report = check(&rules, &errors, &EventCatalog::platform());
     assert!(report.is_clean(), "{:?}", report.findings);
@@ -168,7 +168,7 @@ fn pack_passes_check_and_test_reports() {
 }
 
 #[test]
-fn coverage_uses_current_technique_names() {
+fn coverage_report_uses_current_mitre_technique_ids() {
     let report = coverage(&load_rules(SHELL));
     assert_eq!(report.techniques.keys().collect::<Vec<_>>(), ["T1059.001"]);
     assert_eq!(report.tactics.keys().collect::<Vec<_>>(), ["execution"]);
@@ -177,7 +177,7 @@ fn coverage_uses_current_technique_names() {
 }
 
 #[test]
-fn backtest_counts_matches_and_rejects() {
+fn backtest_reports_numbers_of_matching_and_rejected_events() {
     let rules = load_rules(SHELL);
     let body = |user: &str| raw_json(&json!({"product": "p", "Image": "\\sh", "User": user, "time": NOW_MS}));
     let bad = RawEvent { bytes: "{".into(), ..body("root") };
@@ -187,7 +187,7 @@ fn backtest_counts_matches_and_rejects() {
 }
 
 #[test]
-fn pipeline_renames_fills_adds_and_refuses() {
+fn sigma_pipeline_applies_mappings_placeholders_conditions_and_rule_failures() {
     let text = "name: mine\nvars: {admins: [ann, bob]}\ntransformations:\n  - {type: value_placeholders}\n  - type: field_name_mapping\n    \
                 mapping: {User: [actor.user.name, user.name], Image: process.file.path}\n    rule_conditions: [{type: logsource, product: p}]\n  \
                 - {type: add_condition, conditions: {tenant: acme}}\n  - {type: drop_detection_item, fields: [Noise]}\n  \
@@ -226,7 +226,7 @@ fn ocsf_field_mapping_round_trips() {
 }
 
 #[test]
-fn time_part_modifiers_compare() {
+fn hour_and_day_modifiers_match_parts_of_timestamps() {
     let text = "title: t\nlogsource: {}\ndetection:\n  night: {at|hour|gte: 22}\n  early: {at|hour|lt: 5}\n  monday: {at|day: [23, 30]}\n  condition: monday and (night or early)\n";
     let rules = load_rules(text);
     for (time, expected) in [
@@ -253,7 +253,7 @@ fn parse_kind(kind: &str, condition: &str) -> Result<CorrelationKind, RuleErrorK
 }
 
 #[test]
-fn correlation_conditions_parse_to_kinds() {
+fn correlation_type_and_condition_parse_into_expected_kind() {
     use RuleExpression::{All, Any, Not, Rule};
     assert_eq!(parse_kind("event_count", "  condition: {gt: 9}"), Ok(CorrelationKind::EventCount { at_least: 10 }));
     assert!(
@@ -295,7 +295,7 @@ fn correlation_conditions_parse_to_kinds() {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn specification_examples_parse() {
+fn examples_from_sigma_specification_parse_without_errors() {
     let folder = test_data_path("sigma/schema");
     let mut parsed = 0;
     for kind in ["correlation", "filter", "rules"] {
@@ -312,7 +312,7 @@ fn specification_examples_parse() {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn unsupported_public_rules_report_file_and_line() {
+fn errors_for_unsupported_sigmahq_rules_include_file_and_line() {
     let archive = unpack_archive("sigma/sigmahq-rules.tar.gz");
     let mut error_counts = BTreeMap::<String, usize>::new();
     for folder in ["unsupported", "deprecated"] {

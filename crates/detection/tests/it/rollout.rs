@@ -68,7 +68,7 @@ impl RolloutFixture {
 }
 
 #[test]
-fn quiet_set_is_promoted_then_settles() {
+fn rollout_promotes_and_finalises_rule_set_within_alert_forecast() {
     let mut fixture = new_fixture();
     let old = fixture.old;
     let new = fixture.new;
@@ -83,7 +83,7 @@ fn quiet_set_is_promoted_then_settles() {
 }
 
 #[test]
-fn set_over_forecast_is_discarded() {
+fn rollout_discards_rule_set_that_exceeds_alert_forecast() {
     let mut fixture = new_fixture();
     fixture.propose(0, fixture.new, 10);
     let effects = fixture.step(60_000, progress(1_000));
@@ -94,7 +94,7 @@ fn set_over_forecast_is_discarded() {
 }
 
 #[test]
-fn active_set_rolls_back_on_volume_or_failure() {
+fn promoted_rule_set_is_rolled_back_on_excess_alerts_or_failure() {
     for input in [progress(5_000), Input::Failed { rule: "r".into(), reason: "state evicted".into() }] {
         let mut fixture = new_fixture();
         fixture.propose(0, fixture.new, 10);
@@ -110,7 +110,7 @@ fn active_set_rolls_back_on_volume_or_failure() {
 }
 
 #[test]
-fn alert_limit_is_factor_times_forecast() {
+fn rollout_alert_limit_is_forecast_multiplied_by_factor() {
     let forecast = Forecast::new(240, 24 * HOUR_MS);
     let allowed = (3.0 * forecast.at_most_per_day / 24.0 * 2.0).ceil() as u64;
     for (alerts, is_accepted) in [(allowed, true), (allowed + 1, false)] {
@@ -122,7 +122,7 @@ fn alert_limit_is_factor_times_forecast() {
 }
 
 #[test]
-fn shadow_set_waits_for_forecast() {
+fn rule_set_stays_in_shadow_mode_until_forecast_arrives() {
     for (expected, is_accepted) in [(24_000, true), (10, false)] {
         let mut fixture = new_fixture();
         let old = fixture.old;
@@ -145,7 +145,7 @@ fn shadow_set_waits_for_forecast() {
 }
 
 #[test]
-fn later_forecast_is_ignored() {
+fn rollout_ignores_second_forecast_for_same_rule_set() {
     let mut fixture = new_fixture();
     fixture.propose(0, fixture.new, 10);
     assert_eq!(fixture.step(1, forecast(fixture.new, 1_000_000)), []);
@@ -156,7 +156,7 @@ fn later_forecast_is_ignored() {
 }
 
 #[test]
-fn set_without_forecast_can_be_discarded() {
+fn rollout_can_be_aborted_before_alert_forecast_arrives() {
     for (input, is_intended) in [
         (Input::Failed { rule: "r".into(), reason: "state evicted".into() }, false),
         (Input::Cancel, false),
@@ -175,7 +175,7 @@ fn set_without_forecast_can_be_discarded() {
 }
 
 #[test]
-fn enough_events_end_shadow_early() {
+fn rollout_ends_shadow_mode_early_after_enough_events() {
     let mut fixture = new_fixture();
     fixture.propose(0, fixture.new, 10);
     let events = Input::Progress { events: 10_000_000, alerts: BTreeMap::new() };
@@ -183,7 +183,7 @@ fn enough_events_end_shadow_early() {
 }
 
 #[test]
-fn invalid_or_replaced_sets_are_discarded() {
+fn rollout_discards_invalid_replaced_or_cancelled_rule_sets() {
     let mut fixture = new_fixture();
     let refused = Input::Propose { set: fixture.new, refused: 2 };
     assert!(matches!(
@@ -200,7 +200,7 @@ fn invalid_or_replaced_sets_are_discarded() {
 }
 
 #[test]
-fn reverting_ends_shadow_and_watch() {
+fn proposing_previous_rule_set_aborts_rollout_in_any_phase() {
     let mut fixture = new_fixture();
     fixture.propose(0, fixture.new, 10);
     let discarded = Effect::Discard { set: fixture.new, reason: AbortReason::Reverted };
@@ -215,7 +215,7 @@ fn reverting_ends_shadow_and_watch() {
 }
 
 #[test]
-fn confidence_bound_matches_poisson_tables() {
+fn alert_forecast_upper_bound_matches_poisson_tables() {
     // The exact bounds are 4.605, 11.605 and 126.5 (99 %, one-sided).
     for (count, expected) in [(0, 4.605), (4, 11.605), (100, 126.5)] {
         let bound = Forecast::new(count, 24 * HOUR_MS).at_most_per_day;
@@ -224,7 +224,7 @@ fn confidence_bound_matches_poisson_tables() {
 }
 
 #[test]
-fn shadow_counts_match_backtest() {
+fn shadow_mode_and_backtest_count_same_alerts() {
     let old = rules_matching("login");
     let new = rules_matching("denied");
     let event = |n: u64| {
@@ -253,7 +253,7 @@ fn shadow_counts_match_backtest() {
 proptest! {
     // Invariant (detection): New rules go live only after their alerts were predicted.
     #[test]
-    fn one_set_is_active_and_promotion_needs_forecast(
+    fn rollout_keeps_one_active_set_and_promotes_only_after_forecast(
         inputs in proptest::collection::vec((0_u8..8, 0_u64..3 * HOUR_MS, 0_u64..400), 0..60)
     ) {
         let sets: Vec<RuleSetId> = ["login", "denied", "logout"].iter().map(|action| rules_matching(action).fingerprint()).collect();

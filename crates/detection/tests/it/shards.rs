@@ -100,7 +100,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn shards_partition_rules_and_alerts(
+    fn each_rule_and_alert_belongs_to_exactly_one_shard(
         rules in 1_usize..12,
         correlations in proptest::collection::vec((any::<bool>(), proptest::collection::vec(0_usize..100, 1..4)), 0..8),
         shard_count in 1_u32..7,
@@ -115,7 +115,7 @@ proptest! {
     }
 
     #[test]
-    fn adding_rules_moves_no_others(rules in 1_usize..10, added in 1_usize..5, shard_count in 1_u32..7) {
+    fn adding_rules_keeps_shard_assignments(rules in 1_usize..10, added in 1_usize..5, shard_count in 1_u32..7) {
         let inputs = vec![(false, vec![0]), (true, vec![0, 1])];
         let before = shard_by_rule(&load(rules_yaml(rules, &inputs)), shard_count);
         let mut text = rules_yaml(rules, &inputs);
@@ -130,7 +130,7 @@ proptest! {
 }
 
 #[test]
-fn alert_superseded_and_raised_again_stays() {
+fn alert_that_is_superseded_then_raised_again_remains_valid() {
     let correlations =
         [(false, vec![0]), (false, vec![2]), (true, vec![2, 1]), (false, vec![0]), (false, vec![4, 3, 1])];
     let rules = load(rules_yaml(2, &correlations));
@@ -141,7 +141,7 @@ fn alert_superseded_and_raised_again_stays() {
 }
 
 #[test]
-fn sharded_pack_raises_same_alerts() {
+fn sharding_does_not_change_alerts_of_built_in_rules() {
     let (rules, errors) = load_dir(&pack_path());
     assert!(errors.is_empty(), "{errors:?}");
     for file in std::fs::read_dir(pack_path().join("tests")).unwrap() {

@@ -117,7 +117,7 @@ fn run_steps(steps: &[EventStep], restarts: bool, corrupt: impl Fn(&mut BTreeMap
             detector.step(time_ms + 1_000, Input::Tick, &mut effects);
         }
         if restarts && step.restart {
-            for (key, row) in detector.take_rows() {
+            for (key, row) in detector.take_changed_rows() {
                 match row {
                     Some(row) => store.insert(key, row),
                     None => store.remove(&key),
@@ -133,7 +133,7 @@ fn run_steps(steps: &[EventStep], restarts: bool, corrupt: impl Fn(&mut BTreeMap
 }
 
 #[test]
-fn losing_pending_rows_changes_effects() {
+fn restart_comparison_detects_loss_of_pending_entry_rows() {
     // Three events of one kind, with a restart after the second. The lossy run drops the rows of events that wait for
     // the watermark.
     let step = |kind, restart| EventStep {
@@ -159,7 +159,7 @@ proptest! {
 
     /// A restart drops the cached counts of pending entries, so they are counted from the beginning.
     #[test]
-    fn cached_burst_counts_equal_recount(parts in proptest::collection::vec(event_steps(), 4)) {
+    fn cached_burst_counts_equal_counts_recomputed_after_restart(parts in proptest::collection::vec(event_steps(), 4)) {
         let dense = |step: EventStep| EventStep {
             kind: step.kind / 3,
             user: 0,
@@ -175,35 +175,35 @@ proptest! {
 }
 
 #[test]
-fn restore_drops_only_changed_rule_rows() {
+fn detector_restore_drops_state_only_for_changed_rules() {
     let mut detector = Detector::new(rules(), options());
     for n in 0..2 {
         let event = plain_event(n, NOW_MS + n, json!({"kind": "k0", "user": "u", "value": n}));
         detector.step(NOW_MS, Input::Event(event), &mut Vec::new());
     }
     let rows: Vec<(Vec<u8>, Vec<u8>)> =
-        detector.take_rows().into_iter().filter_map(|(key, row)| Some((key, row?))).collect();
+        detector.take_changed_rows().into_iter().filter_map(|(key, row)| Some((key, row?))).collect();
     let (changed_set, _) = load_texts(vec![(
         "state.yml".into(),
         RULES.replace("gte: 3}}\n---\ntitle: various", "gte: 4}}\n---\ntitle: various"),
     )]);
     let (mut restarted, summary) = Detector::restore(changed_set, options(), rows).unwrap();
     assert_eq!((summary.dropped, summary.retained), (3, 12), "two entries and their key of the changed rule");
-    let changes = restarted.take_rows();
+    let changes = restarted.take_changed_rows();
     assert_eq!(changes.len(), 3);
     assert!(changes.iter().all(|(_, row)| row.is_none()));
-    assert!(restarted.take_rows().is_empty());
+    assert!(restarted.take_changed_rows().is_empty());
 }
 
 #[test]
-fn damaged_row_loses_one_key_and_alerts() {
+fn damaged_state_row_loses_one_key_and_raises_coverage_alert() {
     let mut detector = Detector::new(rules(), options());
     for n in 0..4 {
         let fields = json!({"kind": "k0", "user": format!("u{}", n % 2), "value": n});
         detector.step(NOW_MS, Input::Event(plain_event(n, NOW_MS + n, fields)), &mut Vec::new());
     }
     let rows: Vec<(Vec<u8>, Vec<u8>)> =
-        detector.take_rows().into_iter().filter_map(|(key, row)| Some((key, row?))).collect();
+        detector.take_changed_rows().into_iter().filter_map(|(key, row)| Some((key, row?))).collect();
     let keys = detector.counts().keys;
     for index in 0..rows.len() {
         let mut corrupted = rows.clone();
@@ -218,7 +218,7 @@ fn damaged_row_loses_one_key_and_alerts() {
         assert!(effects.iter().any(is_coverage_alert));
         assert_eq!(restarted.counts().rows_lost, summary.damaged as u64);
         // The damaged row is also deleted from the store, or replaced.
-        let changes: BTreeMap<_, _> = restarted.take_rows().into_iter().collect();
+        let changes: BTreeMap<_, _> = restarted.take_changed_rows().into_iter().collect();
         assert!(changes.contains_key(&rows[index].0));
     }
     let malformed = [
@@ -241,7 +241,7 @@ fn assert_reload_equals_restart(steps: &[EventStep]) {
     let mut effects = [Vec::new(), Vec::new()];
     let mut stores = [BTreeMap::new(), BTreeMap::new()];
     let store = |detector: &mut Detector, store: &mut BTreeMap<Vec<u8>, Vec<u8>>| {
-        for (key, row) in detector.take_rows() {
+        for (key, row) in detector.take_changed_rows() {
             match row {
                 Some(row) => store.insert(key, row),
                 None => store.remove(&key),
@@ -273,7 +273,7 @@ fn assert_reload_equals_restart(steps: &[EventStep]) {
 }
 
 #[test]
-fn late_event_completing_pending_window_survives_restart() {
+fn reload_and_restart_agree_when_late_event_completes_window() {
     let steps = [
         (2, 0, 0, 0, 0, 0),
         (1, 0, 0, 0, 379, 0),
@@ -299,12 +299,12 @@ proptest! {
 
     // Invariant (detection): A detector restored from stored state continues as if it had never stopped.
     #[test]
-    fn restart_at_any_point_changes_no_effect(steps in event_steps()) {
+    fn detector_restart_at_any_point_does_not_change_output(steps in event_steps()) {
         prop_assert_eq!(run_steps(&steps, false, |_| {}), run_steps(&steps, true, |_| {}));
     }
 
     #[test]
-    fn reloading_same_rules_changes_no_effect(steps in event_steps()) {
+    fn reloading_same_rules_does_not_change_detector_output(steps in event_steps()) {
         let mut detector = Detector::new(rules(), options());
         let mut effects = Vec::new();
         for (time_ms, step, event) in build_events(&steps) {
@@ -321,12 +321,12 @@ proptest! {
     }
 
     #[test]
-    fn reloading_other_rules_equals_restart(steps in event_steps()) {
+    fn reloading_changed_rules_equals_restarting_detector_with_them(steps in event_steps()) {
         assert_reload_equals_restart(&steps);
     }
 
     #[test]
-    fn rolled_back_rules_keep_their_state(steps in event_steps()) {
+    fn rolled_back_rules_keep_their_correlation_state(steps in event_steps()) {
         let mut reference = Detector::new(rules(), options());
         let mut detector = Detector::new(rules(), options());
         let mut is_changed = false;
@@ -350,7 +350,7 @@ proptest! {
                 let reloaded = detector.reload_with(next_rules.clone(), Some(&fork));
                 prop_assert_eq!(reloaded.started, 0, "the fork had the state of all new correlations");
                 fork = next_fork;
-                for (key, row) in detector.take_rows() {
+                for (key, row) in detector.take_changed_rows() {
                     match row {
                         Some(row) => store.insert(key, row),
                         None => store.remove(&key),
@@ -358,14 +358,14 @@ proptest! {
                 }
                 // The store contains exactly the state with which the detector continues.
                 let mut restarted = Detector::restore(next_rules, options(), store.clone()).unwrap().0;
-                prop_assert_eq!(restarted.take_rows(), Vec::new());
+                prop_assert_eq!(restarted.take_changed_rows(), Vec::new());
                 prop_assert_eq!(restarted.counts().keys, detector.counts().keys);
             }
         }
     }
 
     #[test]
-    fn arbitrary_rows_never_panic(
+    fn detector_restore_never_panics_on_arbitrary_rows(
         rows in proptest::collection::vec((proptest::collection::vec(any::<u8>(), 0..90), proptest::collection::vec(any::<u8>(), 0..60)), 0..8),
         kind in 0..5_u8,
     ) {
@@ -377,12 +377,12 @@ proptest! {
     }
 
     #[test]
-    fn damaged_rows_never_panic(steps in event_steps(), row_choice in any::<prop::sample::Index>(), byte_choice in any::<prop::sample::Index>(), bit in 0..8) {
+    fn detector_restore_never_panics_on_flipped_bit(steps in event_steps(), row_choice in any::<prop::sample::Index>(), byte_choice in any::<prop::sample::Index>(), bit in 0..8) {
         let mut detector = Detector::new(rules(), options());
         for (time_ms, _, event) in build_events(&steps) {
             detector.step(time_ms, Input::Event(event), &mut Vec::new());
         }
-        let mut rows: Vec<(Vec<u8>, Vec<u8>)> = detector.take_rows().into_iter().filter_map(|(key, row)| Some((key, row?))).collect();
+        let mut rows: Vec<(Vec<u8>, Vec<u8>)> = detector.take_changed_rows().into_iter().filter_map(|(key, row)| Some((key, row?))).collect();
         let row = row_choice.get_mut(&mut rows);
         let offset = byte_choice.index(row.1.len());
         row.1[offset] ^= 1_u8 << bit;

@@ -37,7 +37,7 @@ fn assert_match(source: &str, selection: &str, event: &Value, expected: bool) {
 }
 
 #[test]
-fn zero_fraction_matches_integer() {
+fn rule_matches_integer_written_with_zero_fraction() {
     for event in [json!({"id": 4625}), json!({"id": 4625.0}), json!({"id": "4625"}), json!({"id": [1, 4625.0]})] {
         assert_match("{}", "{id: 4625}", &event, true);
         assert_match("{}", "{id: 4625.0}", &event, true);
@@ -54,14 +54,14 @@ fn zero_fraction_matches_integer() {
 }
 
 #[test]
-fn combining_accent_matches_composed_letter() {
+fn rule_with_composed_letter_matches_combining_accent_in_event() {
     for name in ["M\u{fc}ller", "Mu\u{308}ller"] {
         assert_match("{}", "{user: m\u{fc}ller}", &json!({"user": name}), true);
     }
 }
 
 #[test]
-fn labels_ignore_case_and_whitespace() {
+fn log_source_matching_ignores_case_and_whitespace() {
     for (product, category, service) in [("windows", "dns", "s"), ("Windows", "DNS", "S"), (" WINDOWS ", "dns\t", " s")]
     {
         let event = json!({"product": product, "category": category, "service": service, "a": 1});
@@ -76,7 +76,7 @@ fn labels_ignore_case_and_whitespace() {
 }
 
 #[test]
-fn empty_and_null_fields_exist() {
+fn exists_modifier_matches_empty_and_null_fields() {
     for value in [json!([]), json!({}), json!({"x": 1}), json!([{"x": 1}]), json!([{}]), json!("")] {
         let event = json!({"f": value});
         assert_match("{}", "{f|exists: true}", &event, true);

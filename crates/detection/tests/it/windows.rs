@@ -149,7 +149,7 @@ fn shipper_formats(
 }
 
 #[test]
-fn rules_match_every_shipper_format() {
+fn windows_rules_match_events_from_every_log_shipper() {
     let rules = load_rules(RULES);
     let process = [
         ("RuleName", "-"),
@@ -193,7 +193,7 @@ fn rules_match_every_shipper_format() {
 }
 
 #[test]
-fn security_4688_matches_process_creation() {
+fn windows_security_event_4688_matches_process_creation_rules() {
     let rules = load_rules(RULES);
     let mut process = json!({"Channel": "Security", "NewProcessName": r"C:\Windows\cmd.exe",
         "ParentProcessName": r"C:\winword.exe", "CommandLine": "cmd /c x"});
@@ -206,7 +206,7 @@ fn security_4688_matches_process_creation() {
 }
 
 #[test]
-fn unnamed_values_match_data_field() {
+fn unnamed_windows_event_values_are_matched_as_data_field() {
     let rules = load_rules(RULES);
     let channel = "Windows PowerShell";
     for event in [
@@ -221,7 +221,7 @@ fn unnamed_values_match_data_field() {
 }
 
 #[test]
-fn field_names_lose_spaces() {
+fn defender_field_names_with_spaces_are_mapped_for_rules() {
     let defender = "Microsoft-Windows-Windows Defender/Operational";
     let names = json!({"Threat Name": "HackTool:Win32/Mimikatz.D", "Path": "file:_C:\\x"});
     let rules = load_rules(RULES);
@@ -235,7 +235,7 @@ fn field_names_lose_spaces() {
 }
 
 #[test]
-fn event_data_never_overrides_top_level_fields() {
+fn windows_event_data_never_overrides_top_level_fields() {
     let parse = |event: &Value| {
         let bytes = event.to_string().into();
         normalise(&RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position: None, bytes }).unwrap()

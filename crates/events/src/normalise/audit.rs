@@ -220,7 +220,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn failed_login_maps_to_authentication_failure() {
+    fn audited_failed_login_maps_to_ocsf_authentication_failure() {
         let event = json!({"time_ms": 5, "region": "eu", "node": "eu-1", "group": 0, "action": "login.failed",
             "outcome": "failure", "reason": "password", "tenant": "acme", "user": "ann", "session": null,
             "address": "203.0.113.9", "resource": null, "fields": [], "request_id": null, "detail_digest": null});
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn actions_map_to_ocsf_classes() {
+    fn audit_actions_map_to_ocsf_classes() {
         for (action, expected) in [
             ("session.end", (3002, 2)),
             ("user.recover", (3001, 4)),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_action_is_rejected() {
+    fn audit_event_without_action_is_rejected() {
         let reason = to_draft(br#"{"time_ms":1,"outcome":"success"}"#).unwrap_err();
         assert_eq!(reason, RejectReason::BadField { field: "action".to_owned() });
     }

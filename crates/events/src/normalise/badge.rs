@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_badge_and_person_is_rejected() {
+    fn badge_event_without_badge_or_person_is_rejected() {
         assert_eq!(to_draft(br#"{"time_ms":9}"#).unwrap_err(), RejectReason::BadField { field: "badge".into() });
     }
 }

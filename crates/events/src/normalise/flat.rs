@@ -110,14 +110,14 @@ mod tests {
     }
 
     #[test]
-    fn nested_objects_and_arrays_get_dotted_names() {
+    fn flattening_gives_nested_objects_and_arrays_dotted_names() {
         let fields = flatten_value(&json!({"a": {"b": 1, "c": [{"d": 1}, {"d": 2, "e": "x"}]}, "f": [], "g": [1, 2]}));
         let expected = json!({"a.b": 1, "a.c.d": [1, 2], "a.c.e": ["x"], "f": [], "g": [1, 2]});
         assert_eq!((json!(fields.0), fields.1), (expected, true));
     }
 
     #[test]
-    fn only_values_over_limits_are_dropped() {
+    fn flattening_drops_only_values_over_limits() {
         let wide_object =
             |count: usize| (0..count).map(|number| (format!("c{number}"), json!(number))).collect::<Map<_, _>>();
         let deep = json!({"data": {"values": wide_object(10_000)}, "user": {"name": "ann"}, "verb": "create"});
@@ -138,7 +138,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn names_never_exceed_length_limit(depth in 0_usize..24, key in "k{1,60}") {
+        fn flattened_field_names_never_exceed_length_limit(depth in 0_usize..24, key in "k{1,60}") {
             let nested = (0..depth).fold(json!(1), |inner, _| json!({ key.as_str(): inner }));
             let (fields, _) = flatten_value(&json!({ key.as_str(): nested }));
             prop_assert!(fields.keys().all(|name| name.len() <= NAME_BYTES_MAX));

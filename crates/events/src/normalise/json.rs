@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_fields_match_documentation() {
+    fn timestamp_field_list_agrees_with_documentation() {
         let page = std::fs::read_to_string("../../docs/reference/pipeline.md").unwrap();
         let list = TIME_FIELDS.map(|name| format!("`{name}`")).join(", ");
         assert!(page.contains(&format!("In this order: {list}.")), "{list}");

@@ -75,7 +75,7 @@ pub(super) fn from_object(
         services: label_texts(fields, "service"),
     };
     let windows = windows::enrich(object, containers, fields);
-    (complete(source, windows.as_ref(), class), windows.is_some())
+    (add_derived_labels(source, windows.as_ref(), class), windows.is_some())
 }
 
 /// Merges the log source of a message with the log source of its carrier. The carrier's product wins, unless it is only
@@ -112,7 +112,11 @@ fn label_texts(fields: &Fields, name: &str) -> Vec<Arc<str>> {
 }
 
 /// Fills in what the labels omit: from the Windows channel, else from the OCSF class. Then adds parent categories.
-pub fn complete(mut source: LogSource, windows: Option<&windows::SigmaTaxonomy>, class: OcsfClass) -> LogSource {
+pub fn add_derived_labels(
+    mut source: LogSource,
+    windows: Option<&windows::SigmaTaxonomy>,
+    class: OcsfClass,
+) -> LogSource {
     // `windows` has the Sigma names for the event's channel. They apply unless its label names another product.
     if let Some(taxonomy) = windows
         && source.product.as_deref().is_none_or(|product| fold_case(product.trim()) == taxonomy.product)
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn services_follow_program_and_facility() {
+    fn log_source_services_derive_from_syslog_program_and_facility() {
         let services = |program: &str, facility| {
             let source = from_syslog(program, facility);
             source.services.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
@@ -225,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn platform_product_check_ignores_case_and_spaces() {
+    fn reserved_product_name_check_ignores_case_and_spaces() {
         for forged in ["holdfast", "Holdfast", " HOLDFAST\t", "holdfa\u{17f}t"] {
             assert!(is_own_product(forged), "{forged:?}");
         }

@@ -97,13 +97,13 @@ mod tests {
     proptest! {
         // Invariant (input): No event panics the pipeline.
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>, kind in 0..8_usize) {
+        fn normalising_arbitrary_bytes_never_panics(bytes: Vec<u8>, kind in 0..8_usize) {
             use SourceKind::{Audit, Badge, Ndjson, Otlp, Parsed, Syslog, SyslogFrom, MatchRecord};
             let source = [Audit, Syslog, Ndjson, Otlp, Badge, Parsed, MatchRecord, SyslogFrom][kind];
             let _ = normalise(&RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: bytes.into() });
         }
         #[test]
-        fn arbitrary_messages_never_panic(program in "(sshd|su|sudo|sshd\\(pam_unix\\))", message in "\\PC*") {
+        fn arbitrary_login_program_messages_always_normalise(program in "(sshd|su|sudo|sshd\\(pam_unix\\))", message in "\\PC*") {
             let line = format!("Jun 14 15:16:01 combo {program}[1]: {message}");
             let source = SourceKind::Syslog;
             let raw = RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: line.into() };

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn record_merges_body_attributes_and_resource() {
+    fn otlp_event_combines_body_attributes_and_resource() {
         let draft = record_to_draft(&json!({
             "time_unix_nano": 1_795_467_600_123_456_789_u64, "severity_number": 17, "severity_text": "ERROR",
             "body": "login failed", "trace_id": "5b8a", "event_name": "login",
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn structured_body_is_parsed_like_json_line() {
+    fn structured_otlp_body_is_parsed_like_json_line() {
         let body = json!({"EventID": 4625, "product": "windows", "service": "security", "class_uid": 3002});
         let draft = record_to_draft(&json!({"body": body, "resource": {"os.type": "linux"}})).unwrap();
         assert_eq!((draft.time_ms, draft.class_uid), (7, 3002));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn forged_platform_product_is_rejected() {
+    fn otlp_record_claiming_holdfast_as_product_is_rejected() {
         for forged in [
             json!({"body": {"product": "holdfast"}}),
             json!({"attributes": {"product": "holdfast"}}),

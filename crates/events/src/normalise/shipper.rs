@@ -161,7 +161,7 @@ fn decode_byte_array(message: &mut Value) {
 mod tests {
 
     #[test]
-    fn json_message_cannot_override_trusted_fields() {
+    fn json_message_cannot_override_trusted_journald_fields() {
         let message = r#"{"_UID":"0","unmapped":{"parser":"logins"},"device":{"hostname":"db1"},"order":7}"#;
         let entry = serde_json::json!({"MESSAGE": message, "_COMM": "shop", "_UID": "1000", "_HOSTNAME": "web1"});
         let draft = super::to_draft(entry.to_string().as_bytes(), 1_781_489_104_000).unwrap();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn journal_login_parses_like_syslog() {
+    fn journald_login_parses_like_syslog_login() {
         let text = "Failed password for root from 203.0.113.9 port 4 ssh2";
         for message in [format!("{text:?}"), format!("{:?}", text.as_bytes())] {
             let line = format!(

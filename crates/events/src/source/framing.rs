@@ -160,26 +160,26 @@ mod tests {
     }
 
     #[test]
-    fn both_framings_mix_on_one_connection() {
+    fn syslog_framer_accepts_length_and_newline_framing_together() {
         let frames = split_frames(64, &[b"<1>a\n5 <2>", b"bc<3>d\r\n7 {\"a\":1}9 <4>cut"]);
         assert_eq!(frames, ["<1>a", "<2>bc", "<3>d", "{\"a\":1}", "<4>cut"]);
     }
 
     #[test]
-    fn oversized_frame_is_truncated_and_parsing_continues() {
+    fn oversized_syslog_frame_is_truncated_and_parsing_continues() {
         let frames = split_frames(4, &[b"9 <23456789", b"<5>e\n", b"<66666666\n<6>f\n", b"8 <7777"]);
         assert_eq!(frames, ["<234", "<5>e", "<666", "<6>f", "<777"]);
     }
 
     #[test]
-    fn lines_allow_nul_terminator_and_leading_digits() {
+    fn syslog_framer_accepts_nul_terminator_and_leading_digits() {
         let frames = split_frames(64, &[b"<14>one\0<14>two\0\n", b"2026-06-15 x\r\n4500000 packets\n7", b" lost"]);
         assert_eq!(frames, ["<14>one", "<14>two", "2026-06-15 x", "4500000 packets", "7 lost"]);
     }
 
     proptest! {
         #[test]
-        fn framing_is_independent_of_chunk_boundaries(bytes: Vec<u8>, text in "[0-9 <>a\n]{0,40}", chunk_size in 1_usize..9) {
+        fn syslog_framing_is_independent_of_chunk_boundaries(bytes: Vec<u8>, text in "[0-9 <>a\n]{0,40}", chunk_size in 1_usize..9) {
             let bytes = [bytes, text.into_bytes()].concat();
             let chunks: Vec<&[u8]> = bytes.chunks(chunk_size).collect();
             prop_assert_eq!(split_frames(16, &[&bytes]), split_frames(16, &chunks));

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn blank_line_does_not_hide_later_events() {
+    fn ndjson_parser_continues_after_blank_line() {
         for space in (0..=u8::MAX).filter(u8::is_ascii_whitespace) {
             let items = parse_body(&[&[space][..], b"\n{\"a\":1}"].concat().into(), 10);
             assert!(matches!(items[..], [BodyItem { reason: None, .. }]), "{space}: {items:?}");
@@ -247,14 +247,14 @@ mod tests {
     }
 
     #[test]
-    fn invalid_line_does_not_affect_others() {
+    fn ndjson_parser_continues_after_invalid_line() {
         let (events, errors) = events_and_errors("{\"a\":1}\n\n[1]\nnot json\n{\"b\":2}\n{\"c\":\n7\n{\"d\":4}");
         assert_eq!(events, ["{\"a\":1}", "{\"b\":2}", "{\"d\":4}"]);
         assert_eq!(errors, [("not_an_object", 3), ("not_json", 4), ("not_json", 6), ("not_an_object", 7)]);
     }
 
     #[test]
-    fn events_are_extracted_from_lists_and_envelopes() {
+    fn json_events_are_extracted_from_lists_and_envelopes() {
         let two_events = ["{\"a\":1}", "{\"b\":[2]}"];
         for body in [
             "{\"a\":1}\n{\"b\":[2]}\n",
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn event_containing_list_is_not_split() {
+    fn json_event_containing_list_is_not_split() {
         for event in [
             r#"{"items":[{"sku":1},{"sku":2}],"order":7}"#,
             r#"{"kind":"Event","level":"Metadata","objectRefs":[{"a":1}]}"#,
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn unterminated_objects_take_bounded_work() {
+    fn ndjson_parser_bounds_work_on_unterminated_objects() {
         let body = "{\"a\":[\n".repeat(200_000);
         let (events, errors) = events_and_errors(&body);
         assert_eq!((events.len(), errors.len()), (0, LINES_MAX + 1));
@@ -299,11 +299,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+        fn ndjson_parser_never_panics_on_arbitrary_bytes(bytes: Vec<u8>) {
             parse_body(&bytes.into(), LINES_MAX);
         }
         #[test]
-        fn only_brackets_and_commas_are_skipped(body in "([a-z{}\\[\\]\":, 0-9]{0,9}\n){0,20}") {
+        fn ndjson_parser_discards_only_brackets_commas_and_whitespace(body in "([a-z{}\\[\\]\":, 0-9]{0,9}\n){0,20}") {
             let output: String = parse_body(&body.clone().into(), LINES_MAX).iter().map(|item| String::from_utf8_lossy(&item.bytes).into_owned()).collect();
             let strip_separators = |text: &str| text.replace(|c: char| c.is_whitespace() || "[],".contains(c), "");
             prop_assert_eq!(strip_separators(&output), strip_separators(&body));

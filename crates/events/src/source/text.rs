@@ -159,7 +159,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn encoded_len_matches_consumed_bytes(text in "\\PC{0,20}", cut in 0_usize..9) {
+        fn utf16_encoded_len_equals_bytes_consumed_by_decoding(text in "\\PC{0,20}", cut in 0_usize..9) {
             let bytes = utf16(&text, u16::to_be_bytes);
             let bytes = bytes.slice(..bytes.len().saturating_sub(cut));
             let decoded = Encoding::Utf16Be.decode(bytes.clone());
@@ -168,7 +168,7 @@ mod tests {
             prop_assert!(remaining < 4, "{remaining} bytes are left");
         }
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+        fn text_decoding_never_panics_on_arbitrary_bytes(bytes: Vec<u8>) {
             decode_line(&bytes);
             normalise_document(bytes.into());
         }

@@ -356,7 +356,7 @@ mod tests {
 
     /// `HOLDFAST_REVIEW_ENTRIES` sets the length of the period, for measuring the rate of a scan.
     #[test]
-    fn scan_of_huge_log_reads_only_period() {
+    fn log_review_scan_reads_only_its_period_of_huge_log() {
         let length = std::env::var_os("HOLDFAST_REVIEW_ENTRIES");
         let length: u64 = length.map_or(1_000, |length| length.to_str().unwrap().parse().unwrap());
         let log = GeneratedLog::new(|index| (index * ENTRY_INTERVAL_MS, index % 100));
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn later_request_resumes_scan_without_rereading() {
+    fn later_request_resumes_log_review_scan_without_rereading() {
         let log = GeneratedLog::new(|index| (index * ENTRY_INTERVAL_MS, index % 3));
         let scans = ScanCache::default();
         let scan = || scans.get_or_create(selection("acme", 50_000_000..50_070_000));
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn late_entry_joins_finished_scan() {
+    fn finished_log_review_scan_picks_up_late_entry() {
         let log = GeneratedLog::new(|index| (if index == 205 { 7 } else { index * ENTRY_INTERVAL_MS }, 0));
         let mut scan = ReviewScan::new(selection("acme", 0..190));
         assert_eq!(total_count(&scan_to_end(&mut scan, &log, 200)), 190);
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn late_entries_are_found_without_mark() {
+    fn log_review_finds_late_entries_without_stored_position() {
         let busy = GeneratedLog::new(|index| if index == 50_005 { (7, 1) } else { (index * ENTRY_INTERVAL_MS, 0) });
         let quiet = GeneratedLog::new(|index| (index * ENTRY_INTERVAL_MS, u64::from(index == 19_990)));
         for (log, size) in [(busy, 60_000), (quiet, 20_000)] {
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn skewed_timestamps_hide_no_entries() {
+    fn log_review_scan_misses_no_entries_despite_skewed_timestamps() {
         // The search for the period samples the middle of the log first.
         const SKEWED_INDEXES: Range<u64> = SIZE / 2 - 100..SIZE / 2 + 100;
         let late =
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn overfull_period_stops_scan_early() {
+    fn log_review_scan_stops_early_at_too_many_items() {
         let log = GeneratedLog::new(|index| (index * ENTRY_INTERVAL_MS, index / 2));
         let progress = scan_to_end(&mut ReviewScan::new(selection("acme", 0..SIZE)), &log, SIZE);
         assert_eq!(progress.signable_until_ms, Some(1_000 * ENTRY_INTERVAL_MS));
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn tenant_evicts_only_its_own_scans() {
+    fn tenant_evicts_only_its_own_cached_log_review_scans() {
         let scans = ScanCache::default();
         let other_tenant_scan = scans.get_or_create(selection("bolt", 0..1));
         for end in 0..100 {

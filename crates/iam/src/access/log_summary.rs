@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn items_group_by_user_and_table_or_address() {
+    fn log_review_groups_entries_by_user_and_table_or_address() {
         let events = [
             event(Action::RecordView, 10, "acme", Some(RECORD)),
             event(Action::RecordPatch, 12, "acme", Some(RECORD)),
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_items_yield_longest_signable_period() {
+    fn oversized_log_review_proposes_longest_signable_period() {
         // 7 is coprime to 5,000, so each user comes once, out of order.
         let events: Vec<_> = (0..5_000).map(|n| n * 7 % 5_000).map(|user| failed_login(user, 100 + user)).collect();
         let full_period = summarise(LogKind::FailedLogins, None, 0..10_000, &events);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn outside_entry_counts_unless_other_review_covers_it() {
+    fn entry_outside_review_period_counts_unless_another_review_covers_it() {
         let mut summary = ReviewSummary { future_cutoff_ms: 90, ..summarise(LogKind::FailedLogins, None, 10..20, &[]) };
         let entries = [(1, false), (2, true), (20, true), (91, true)];
         let deferred =
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn overfull_millisecond_gets_own_period() {
+    fn millisecond_with_too_many_items_gets_own_review_period() {
         let events: Vec<_> = (0..600).map(|user| failed_login(user, 40)).collect();
         let signable_end = |period| summarise(LogKind::FailedLogins, None, period, &events).signable_until_ms();
         assert_eq!([signable_end(0..99), signable_end(0..40), signable_end(40..99)], [Some(40), None, Some(41)]);

@@ -270,9 +270,10 @@ impl Accounts {
         let ReadResult { records, .. } =
             self.node.platform_records(platform::LOGIN_FAILURES, &RecordSelection::Key(row.to_owned()))?;
         Ok(records.first().map(|(_, record)| {
-            let [failed, cleared, since_ms, last_ms] = [FAILED_FIELD, CLEARED_FIELD, SINCE_MS_FIELD, LAST_MS_FIELD]
-                .map(|id| int_field(record, id).unwrap_or(0).max(0).cast_unsigned());
-            (FailureCount { failed, cleared, window_start_ms: since_ms, last_ms }, int_field(record, OWNER_FIELD))
+            let [failed, cleared, window_start_ms, last_ms] =
+                [FAILED_FIELD, CLEARED_FIELD, SINCE_MS_FIELD, LAST_MS_FIELD]
+                    .map(|id| int_field(record, id).unwrap_or(0).max(0).cast_unsigned());
+            (FailureCount { failed, cleared, window_start_ms, last_ms }, int_field(record, OWNER_FIELD))
         }))
     }
 

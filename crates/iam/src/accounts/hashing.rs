@@ -75,7 +75,7 @@ mod tests {
     use std::sync::mpsc;
 
     #[tokio::test]
-    async fn pool_limits_concurrency_and_rejects_overflow() {
+    async fn password_hashing_pool_limits_concurrency_and_rejects_overflow() {
         let slots = 2;
         let pool = Arc::new(HashingPool::with_slots(HashCost::Standard, 2));
         let running = Arc::new(AtomicUsize::new(0));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn cancelled_request_holds_slot_until_work_ends() {
+    async fn cancelled_request_keeps_hashing_slot_until_work_ends() {
         let pool = HashingPool::with_slots(HashCost::Standard, 1);
         let (release, released) = mpsc::channel::<()>();
         let (started_sender, started) = tokio::sync::oneshot::channel();

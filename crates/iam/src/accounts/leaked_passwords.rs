@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn lookup_finds_exactly_listed_passwords() {
+    fn leaked_password_lookup_finds_exactly_the_listed_passwords() {
         for count in [1, 2, 3, 500] {
             let passwords: Vec<String> = (0..count).map(|n| format!("secret {n}")).collect();
             for ending in ["\n", ":3\r\n", ":52256179\r\n"] {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn file_without_hashes_is_rejected() {
+    fn leaked_password_file_without_hashes_is_rejected() {
         let file = tempfile::NamedTempFile::new().unwrap();
         assert!(LeakedPasswords::open(file.path()).is_err());
         std::fs::write(file.path(), "hunter2\n".repeat(100)).unwrap();
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn hash_matches_pwned_passwords_format() {
+    fn leaked_password_hash_uses_pwned_passwords_format() {
         assert_eq!(hex::encode_upper(keyring::mac::sha1(b"password")), "5BAA61E4C9B93F3F0682250B6CF8331B7EE68FD8");
     }
 }

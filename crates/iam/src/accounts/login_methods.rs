@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unsafe_claims_and_shared_tenants_cause_warnings() {
+    fn oidc_config_warns_of_unsafe_claims_and_shared_tenants() {
         let warning_count = |providers: &[[&str; 3]]| {
             let section = |[tenant, issuer, claim]: &[&str; 3]| {
                 let section =

@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn redirects_allow_only_configured_and_loopback_uris() {
+    fn oidc_allows_only_configured_and_loopback_redirect_uris() {
         let by_address = "http://127.0.0.1:7/callback";
         let by_name = "http://localhost:7/callback";
         for page in [by_address, by_name, "http://localhost:3000/back"] {
@@ -304,14 +304,14 @@ mod tests {
     }
 
     #[test]
-    fn error_text_includes_description() {
+    fn oidc_error_message_includes_provider_description() {
         let response = json!({"error": "invalid_client", "error_description": "AADSTS7000222: the secret has expired"});
         assert_eq!(error_text(&response), "invalid_client: AADSTS7000222: the secret has expired");
         assert_eq!(error_text(&json!({"error": "x".repeat(5000)})).len(), ERROR_CHARACTERS_MAX);
     }
 
     #[tokio::test]
-    async fn provider_requests_use_proxy() {
+    async fn oidc_provider_requests_use_configured_proxy() {
         use tokio::io::AsyncReadExt as _;
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -71,7 +71,9 @@ fn refusal_reason(control: &ControlState, account: &Account, now_ms: u64) -> Opt
 
 /// Returns the administrator's role that an account once had by a grant, if its tenant has no administrator left.
 fn lapsed_role(control: &ControlState, account: &Account, now_ms: u64) -> Option<Grant> {
-    if account.disabled || !control.has_had_grants() || control.administrators(account.tenant, now_ms).next().is_some()
+    if account.disabled
+        || !control.was_grants_safeguard_enabled()
+        || control.administrators(account.tenant, now_ms).next().is_some()
     {
         return None;
     }

@@ -40,11 +40,8 @@ impl DirectoryRights {
         if self == Self::Full {
             return to_scim_user(account, profile);
         }
-        let scim = Some(json!({"externalId": profile.external_id()}).to_string());
-        to_scim_user(
-            account,
-            &Profile { scim_attributes: scim, sso_name: profile.sso_name.clone(), ..Profile::default() },
-        )
+        let scim_attributes = Some(json!({"externalId": profile.external_id()}).to_string());
+        to_scim_user(account, &Profile { scim_attributes, sso_name: profile.sso_name.clone(), ..Profile::default() })
     }
 }
 
@@ -165,9 +162,9 @@ impl Accounts {
 
     /// Disables an active account, and changes nothing else.
     async fn disable_leaver(&self, requester: &Requester, control: &ControlState, stored: &Account) -> ApiResult<()> {
-        let scim = Some(to_scim_user(stored, &control.profile(stored.id))?.user.attributes().to_string());
+        let scim_attributes = Some(to_scim_user(stored, &control.profile(stored.id))?.user.attributes().to_string());
         let account = Account { disabled: true, epoch: stored.epoch + 1, ..stored.clone() };
-        let mut profile = Profile { scim_attributes: scim, ..next_profile(control, stored.id) };
+        let mut profile = Profile { scim_attributes, ..next_profile(control, stored.id) };
         set_directory_may_enable(&account, &mut profile, true);
         self.provision(requester, audit::Action::UserDisable, (account, profile), &json!({"active": false})).await
     }

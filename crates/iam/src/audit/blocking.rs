@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn future_resumes_after_wakeup() {
+    async fn future_on_blocking_thread_resumes_after_wakeup() {
         let (request_sender, request) = tokio::sync::oneshot::channel();
         let (response_sender, response) = tokio::sync::oneshot::channel();
         let work = async move {

@@ -476,7 +476,7 @@ mod tests {
 
     /// Creates a log of entries with these times, each with old and new values of this size.
     fn test_log(name: &str, times_ms: &[u64], size_bytes: usize) -> AuditLogReader {
-        let space = MemoryEngine::new().state_store("data", &keys::KEYSPACES).unwrap();
+        let state_store = MemoryEngine::new().state_store("data", &keys::KEYSPACES).unwrap();
         let detail = serde_json::to_vec(&"x".repeat(size_bytes)).unwrap();
         let mut batch = Batch::default();
         for (index, time_ms) in (0..).zip(times_ms) {
@@ -484,11 +484,11 @@ mod tests {
             batch.put(keys::AUDIT_LEAF, keys::number(index), event.encode());
             batch.put(keys::AUDIT_DETAIL, keys::number(index), detail.clone());
         }
-        space.write(batch).unwrap();
+        state_store.write(batch).unwrap();
         let name = name.into();
         let origin = String::new();
         let size = times_ms.len() as u64;
-        AuditLogReader { name, origin, first_index: 0, source: ReaderSource::Local(space), size, root: [0; 32] }
+        AuditLogReader { name, origin, first_index: 0, source: ReaderSource::Local(state_store), size, root: [0; 32] }
     }
 
     /// Returns the entries of all pages.
@@ -507,14 +507,14 @@ mod tests {
     }
 
     #[test]
-    fn size_limited_pages_list_every_entry_once() {
+    fn size_limited_audit_pages_list_every_entry_once() {
         let pages = read_all_pages(&[test_log("eu-0", &[7; 5], PAGE_BYTES / 2)], 500);
         let indices = pages.iter().map(|page| page.iter().map(|entry| entry.index).collect::<Vec<_>>());
         assert_eq!(indices.collect::<Vec<_>>(), [vec![4, 3], vec![2, 1], vec![0]]);
     }
 
     #[test]
-    fn scan_reports_reaching_size_limit() {
+    fn audit_log_scan_reports_when_size_limit_is_reached() {
         let log = test_log("eu-0", &[7; 5], PAGE_BYTES);
         let scanned = |indexes| {
             let scanned = expect_ready(log.scan(LogScan::backwards(AuditRowKind::Details, indexes, 64), 5)).unwrap();
@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_merge_logs_newest_first() {
+    fn audit_pages_merge_several_logs_newest_first() {
         let times_ms: Vec<u64> = (0..3 * CHUNK_ENTRIES).collect();
         let log_part = |name, part: u64| {
             let part_times_ms = times_ms.iter().copied().filter(|time_ms| time_ms % 5 % 3 == part);

@@ -87,14 +87,9 @@ impl AuditLogReader {
         let head = LogHead { first_index: first_audit_entry(&*state_store).unwrap_or(0), size, root };
         Self::new(node, GroupId::CONTROL, head, ReaderSource::Local(state_store))
     }
-    fn new(
-        node: &Node,
-        group: GroupId,
-        LogHead { first_index: first, size, root }: LogHead,
-        source: ReaderSource,
-    ) -> Self {
+    fn new(node: &Node, group: GroupId, LogHead { first_index, size, root }: LogHead, source: ReaderSource) -> Self {
         let origin = log_origin(&node.cluster().name, &node.region.name, group);
-        Self { name: log_name(node, group), origin, source, first_index: first, size, root }
+        Self { name: log_name(node, group), origin, source, first_index, size, root }
     }
     /// Returns the hashes that prove that an entry is in the log.
     pub async fn inclusion_proof(&self, index: u64) -> ApiResult<Vec<Hash>> {
@@ -208,17 +203,17 @@ impl AuditLogReader {
             ReaderSource::Group(log) => log.scan(scan, size_min).await,
         }
     }
-    async fn read_row(&self, part: AuditRowKind, index: u64) -> io::Result<Option<Vec<u8>>> {
-        let mut scanned = self.scan(LogScan::forwards(part, index..index + 1, 1), index + 1).await?;
+    async fn read_row(&self, row_kind: AuditRowKind, index: u64) -> io::Result<Option<Vec<u8>>> {
+        let mut scanned = self.scan(LogScan::forwards(row_kind, index..index + 1, 1), index + 1).await?;
         Ok(scanned.rows.pop().map(|(_, value)| value))
     }
     /// Reads all values of a forward scan, whatever their size.
     async fn read_values(&self, mut scan: LogScan, size_min: u64) -> io::Result<Vec<Vec<u8>>> {
         let mut values = Vec::new();
         while scan.limit > 0 {
-            let ScanPage { rows, may_have_more: is_full } = self.scan(scan.clone(), size_min).await?;
+            let ScanPage { rows, may_have_more } = self.scan(scan.clone(), size_min).await?;
             scan.indexes.start = rows.last().map_or(u64::MAX, |(index, _)| index + 1);
-            scan.limit = if is_full { scan.limit.saturating_sub(rows.len()) } else { 0 };
+            scan.limit = if may_have_more { scan.limit.saturating_sub(rows.len()) } else { 0 };
             values.extend(rows.into_iter().map(|(_, value)| value));
         }
         Ok(values)

@@ -130,9 +130,9 @@ async fn detail_digests(
 ) -> io::Result<BTreeMap<u64, (DetailDigest, Vec<u8>)>> {
     let mut digests = BTreeMap::new();
     while first < end {
-        let ScanPage { rows, may_have_more: is_full } =
+        let ScanPage { rows, may_have_more } =
             log.scan(LogScan::forwards(AuditRowKind::Details, first..end, BATCH_ENTRIES), end).await?;
-        first = rows.last().filter(|_| is_full).map_or(end, |(index, _)| index + 1);
+        first = rows.last().filter(|_| may_have_more).map_or(end, |(index, _)| index + 1);
         digests.extend(rows.iter().map(|(index, detail)| {
             (*index, (DetailDigest::from_encoded(detail), detail[..detail.len().min(64)].to_vec()))
         }));

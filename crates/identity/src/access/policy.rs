@@ -110,8 +110,9 @@ const DOCUMENT_MARKER: &str = "\ndocument ";
 impl Attestation {
     pub fn new(text: &str, document: Option<&AttestationDocument>, until_ms: Option<u64>) -> Self {
         let text = text.replace(DOCUMENT_MARKER, " document ");
-        let suffix =
-            document.map(|paper| format!("{DOCUMENT_MARKER}{} {}", paper.sha256, paper.dated_ms)).unwrap_or_default();
+        let suffix = document
+            .map(|document| format!("{DOCUMENT_MARKER}{} {}", document.sha256, document.dated_ms))
+            .unwrap_or_default();
         Self { evidence: text + &suffix, until_ms }
     }
 

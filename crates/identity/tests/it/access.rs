@@ -100,7 +100,7 @@ fn request_for(group: &str) -> AccessRequest {
 
 // Invariant (access): Access takes three approvals in their order, and nobody decides about their own.
 #[test]
-fn grant_needs_three_approvals_in_order() {
+fn access_request_needs_three_approvals_in_order() {
     let fixture = WorkflowFixture::new();
     let mut grant = fixture.submit_request("readers");
     let everybody = [JOINER, SUPERIOR, CTO, OWNER, DEPUTY];
@@ -127,7 +127,7 @@ fn grant_needs_three_approvals_in_order() {
 
 // Invariant (access): An edit voids approvals.
 #[test]
-fn edit_or_group_change_voids_approvals() {
+fn editing_access_request_or_group_invalidates_approvals() {
     let mut fixture = WorkflowFixture::new();
     let mut grant = fixture.submit_request("readers");
     fixture.perform(&mut grant, SUPERIOR, WorkflowAction::Approve).unwrap();
@@ -167,7 +167,7 @@ fn edit_or_group_change_voids_approvals() {
 }
 
 #[test]
-fn access_policy_limits_requests() {
+fn access_request_violating_policy_is_rejected() {
     let mut fixture = WorkflowFixture::new();
     let violated_field = |fixture: &WorkflowFixture, request: AccessRequest| {
         let mut grant = AccessGrant::new(7, TenantId::new(5), JOINER, request);
@@ -188,7 +188,7 @@ fn access_policy_limits_requests() {
 }
 
 #[test]
-fn grant_needs_identity_attestation() {
+fn access_grant_requires_identity_attestation() {
     let mut fixture = WorkflowFixture { attestations: BTreeSet::new(), ..WorkflowFixture::new() };
     let mut grant = fixture.submit_request("readers");
     fixture.perform(&mut grant, SUPERIOR, WorkflowAction::Approve).unwrap();
@@ -203,7 +203,7 @@ fn grant_needs_identity_attestation() {
 }
 
 #[test]
-fn automatic_groups_and_deputy_terms_apply() {
+fn automatic_group_skips_approval_and_deputy_approves_only_during_term() {
     let mut fixture = WorkflowFixture::new();
     let harmless = fixture.submit_request("harmless");
     assert_eq!((harmless.stage, harmless.steps[1].actor), (WorkflowStage::Granted(NOW_MS), None));
@@ -216,7 +216,7 @@ fn automatic_groups_and_deputy_terms_apply() {
 }
 
 #[test]
-fn emergency_grant_is_short_and_needs_review() {
+fn emergency_access_expires_early_and_needs_review() {
     let fixture = WorkflowFixture::new();
     let mut refused = AccessGrant::new(7, TenantId::new(5), JOINER, request_for("readers"));
     assert!(matches!(
@@ -246,7 +246,7 @@ fn grant_is_reviewed_quarterly_and_revocable_by_requester() {
 }
 
 #[test]
-fn approvers_cannot_act_on_draft() {
+fn approvers_cannot_act_on_draft_access_request() {
     let fixture = WorkflowFixture::new();
     let mut grant = AccessGrant::new(7, TenantId::new(5), JOINER, request_for("readers"));
     fixture.perform(&mut grant, JOINER, WorkflowAction::Draft).unwrap();
@@ -260,7 +260,7 @@ fn approvers_cannot_act_on_draft() {
 }
 
 #[test]
-fn resume_needs_group_owner_and_attestations() {
+fn resuming_suspended_access_needs_group_owner_and_attestations() {
     let mut fixture = WorkflowFixture::new();
     let mut grant = fixture.submit_request("harmless");
     fixture.perform(&mut grant, SUPERIOR, WorkflowAction::Suspend).unwrap();
@@ -292,7 +292,7 @@ fn revoked_emergency_grant_still_needs_review() {
 }
 
 #[test]
-fn grant_is_unused_after_30_idle_days() {
+fn access_grant_counts_as_unused_after_30_idle_days() {
     let mut fixture = WorkflowFixture::new();
     let mut grant = fixture.submit_request("harmless");
     grant.request.until_ms = NOW_MS + 90 * DAY_MS;

@@ -88,7 +88,7 @@ impl KeyFixture {
 }
 
 #[test]
-fn personal_key_ends_with_session_or_signing_key() {
+fn personal_access_key_is_invalid_once_session_or_signing_key_ends() {
     let (token, id) = KeyFixture::new().log_in(true);
     let changed = Account { epoch: 4, ..KeyFixture::new().account };
     for (fixture, expected_code) in [
@@ -112,7 +112,7 @@ fn personal_key_ends_with_session_or_signing_key() {
 }
 
 #[test]
-fn unencrypted_key_id_still_works() {
+fn legacy_unencrypted_access_key_id_is_accepted() {
     let fixture = KeyFixture::new();
     let (token, id) = fixture.log_in(true);
     let plain = AccessKeyId::from_session_unencrypted(&fixture.verify(&token).unwrap());
@@ -128,7 +128,7 @@ fn unencrypted_key_id_still_works() {
 }
 
 #[test]
-fn secret_depends_on_claims_and_purpose() {
+fn access_key_secret_depends_on_claims_and_purpose() {
     let fixture = KeyFixture::new();
     let [with_factor, without_factor] = [true, false].map(|second_factor| fixture.log_in(second_factor).1);
     assert_eq!(fixture.secret(&without_factor, SecretPurpose::S3), None);
@@ -143,7 +143,7 @@ fn secret_depends_on_claims_and_purpose() {
 }
 
 #[test]
-fn service_account_key_follows_its_secret() {
+fn service_account_access_key_is_valid_only_while_its_secret_is() {
     let expires_ms = NOW_MS + LIFETIME_MS_MAX;
     let networks = vec!["10.1.0.0/16".parse().unwrap()];
     let service_account = ServiceAccount { owner: UserId::new(3), expires_ms, networks, secrets: Vec::new() };

@@ -36,7 +36,7 @@ fn consistency_token_matches_version_1_bytes() {
 }
 
 #[test]
-fn account_matches_version_1_bytes() {
+fn account_encoding_matches_version_1_bytes() {
     use base64::Engine as _;
     let bytes = model::codec::encode(&carol());
     assert_eq!(base64::engine::general_purpose::STANDARD.encode(&bytes), ACCOUNT_V1);
@@ -44,7 +44,7 @@ fn account_matches_version_1_bytes() {
 }
 
 #[test]
-fn roles_keep_their_numbers() {
+fn role_encoding_is_stable() {
     let roles = (Role::PlatformAdmin, Role::TenantAdmin, Role::Agent, Role::Reader, Role::Soc, Role::Auditor);
     assert_eq!(model::codec::encode(&roles), [1, 0, 1, 2, 3, 4, 5]);
 }

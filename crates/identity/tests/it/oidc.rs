@@ -68,7 +68,7 @@ fn entra_id_domain_claim_verifies_email() {
 }
 
 #[test]
-fn user_info_must_match_token_subject() {
+fn oidc_user_info_must_match_id_token_subject() {
     let minimal_token = sign_and_verify("EdDSA", 1, "email", &json!({"email_verified": null})).unwrap();
     assert!(minimal_token.needs_user_info());
     let info = json!({"sub": "Ab", "email": "ng@acme.example", "email_verified": true, "amr": ["mfa"]});
@@ -85,7 +85,7 @@ fn user_info_must_match_token_subject() {
 }
 
 #[test]
-fn second_factor_needs_mfa_claim() {
+fn oidc_login_counts_as_second_factor_only_with_mfa_claim() {
     let has_factor =
         |methods: &[&str]| identify("EdDSA", 1, "sub", &json!({"amr": methods})).unwrap().has_second_factor;
     assert!(has_factor(&["sms", "mfa", "pwd"]) && has_factor(&["fido", "mfa"]) && has_factor(&["rsa", "ngcmfa"]));

@@ -24,7 +24,7 @@ fn with_changed_part(credential: &Value, part: &str, change: impl FnOnce(&mut Ve
 }
 
 #[test]
-fn assertion_verifies_unless_altered() {
+fn passkey_assertion_is_accepted_unless_altered() {
     let (party, passkeys) = load_recorded_passkeys();
     for recording in passkeys {
         let enrolled = [register(&party, &recording["created"]).unwrap().passkey];
@@ -46,7 +46,7 @@ fn assertion_verifies_unless_altered() {
 }
 
 #[test]
-fn registration_checks_site_and_user_verification() {
+fn passkey_registration_rejects_wrong_site_or_unverified_user() {
     let (party, [recording, other_recording, _]) = load_recorded_passkeys();
     let assert_rejected = |party: &RelyingParty, created: &Value, reason: &str| {
         let error = register(party, created).unwrap_err();

@@ -63,7 +63,7 @@ fn platform_admin_cannot_access_tenant_data() {
 }
 
 #[test]
-fn denial_names_missing_precondition() {
+fn denial_reports_missing_second_factor_or_password_change() {
     let admin = test_account(5, vec![Grant::unrestricted(Role::TenantAdmin)]);
     let denied =
         POLICY.decide(Subject::new(&admin, false), Action::UserManage, own_resource(Action::UserManage)).unwrap_err();
@@ -80,7 +80,7 @@ fn denial_names_missing_precondition() {
 }
 
 #[test]
-fn limited_grants_combine_by_union() {
+fn field_limited_grants_combine_by_union() {
     let fields = |ids: &[u16]| ids.iter().copied().map(FieldId::new).collect();
     let limited = |role, table, mask| Grant {
         tables: Some(BTreeMap::from([(TableId::new(table), mask)])),
@@ -106,7 +106,7 @@ fn limited_grants_combine_by_union() {
 }
 
 #[test]
-fn policy_may_name_only_roles_and_actions() {
+fn cedar_policy_naming_user_tenant_or_table_is_rejected() {
     check_policy_text(&[ROLE_POLICIES, FENCE_POLICIES].concat()).unwrap();
     let literal = |text: &str, expected: &str| match check_policy_text(text) {
         Err(PolicyError::Literal { policy, literal }) => {
@@ -125,7 +125,7 @@ fn policy_may_name_only_roles_and_actions() {
 }
 
 #[test]
-fn invalid_policy_reports_line_and_reason() {
+fn invalid_cedar_policy_error_has_line_and_reason() {
     let check = |text: &str| check_policy_text(text).unwrap_err();
     let syntax = check("@id(\"x\")\npermit (principal,\n  action resource);");
     assert!(matches!(syntax, PolicyError::Syntax { line: 3, .. }), "{syntax:?}");
@@ -143,7 +143,7 @@ fn invalid_policy_reports_line_and_reason() {
 }
 
 #[test]
-fn no_fence_is_redundant() {
+fn each_deny_policy_blocks_a_request_no_other_blocks() {
     let account_with_role = |tenant, role| test_account(tenant, vec![Grant::unrestricted(role)]);
     let tables = Some(BTreeMap::from([(TableId::new(1), Some([FieldId::new(1)].into()))]));
     let masked = test_account(5, vec![Grant { tables, ..Grant::unrestricted(Role::Agent) }]);
@@ -199,7 +199,7 @@ fn no_fence_is_redundant() {
 }
 
 #[test]
-fn empty_policy_denies_everything() {
+fn empty_cedar_policy_denies_everything() {
     let empty = Policy::parse("").unwrap();
     let carol = test_account(5, vec![Grant::unrestricted(Role::Agent)]);
     for action in Action::ALL {
@@ -234,7 +234,7 @@ proptest! {
 
     // Invariant (access): Cached permissions equal the decisions of the policy.
     #[test]
-    fn capability_matches_cedar_and_respects_fences(account in any_account(), second_factor in any::<bool>()) {
+    fn cached_permissions_match_cedar_and_respect_deny_policies(account in any_account(), second_factor in any::<bool>()) {
         let subject = Subject::new(&account, second_factor);
         let capability = Capability::new(&POLICY, subject);
         for (action, resource) in Action::ALL.iter().flat_map(|action| every_resource().map(|resource| (*action, resource))) {
@@ -267,7 +267,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_policy_text_never_panics(text in "\\PC{0,120}") {
+    fn cedar_policy_check_never_panics_on_arbitrary_text(text in "\\PC{0,120}") {
         let _ = check_policy_text(&text);
     }
 }
@@ -283,7 +283,7 @@ fn deeply_nested_policy_is_rejected() {
 }
 
 #[test]
-fn only_equivalent_subjects_share_verdict_cache() {
+fn only_equivalent_subjects_share_cached_permissions() {
     let account_with_role = |tenant, role| test_account(tenant, vec![Grant::unrestricted(role)]);
     let first = Capability::new(&POLICY, Subject::new(&account_with_role(5, Role::Agent), true));
     let narrow = Grant { tables: Some([(TableId::new(1), None)].into()), ..Grant::unrestricted(Role::Agent) };

@@ -136,7 +136,7 @@ fn allows(grants: &[Grant], action: Action, table: TableId, field: FieldId) -> b
 
 // Invariant (access): A member has the rights that were signed and are still in the group, and no others.
 #[test]
-fn member_rights_intersect_signed_and_current_roles() {
+fn group_member_gets_intersection_of_approved_and_current_roles() {
     let roles = || collection::vec(any_role(), 1..4);
     let outcome = TestRunner::deterministic().run(&(roles(), roles()), |(signed, current)| {
         let [signed_grants, group_grants] =
@@ -160,7 +160,7 @@ fn member_rights_intersect_signed_and_current_roles() {
 }
 
 #[test]
-fn group_edit_never_widens_signed_role() {
+fn editing_group_never_widens_approved_role() {
     let mut fixture = RightsFixture::new(&[], vec![limited_role(Role::Agent, &[1, 2])]);
     fixture.edit_group(vec![unrestricted_role(Role::Agent), unrestricted_role(Role::Auditor)]);
     assert_eq!(fixture.effective_grants(), [limited_role(Role::Agent, &[1, 2]).grant]);
@@ -186,7 +186,7 @@ fn non_administrator_roles_need_attestations() {
 }
 
 #[test]
-fn separation_covers_custom_and_wider_roles() {
+fn separation_of_duties_covers_custom_and_wider_roles() {
     let mut fixture = RightsFixture::new(&[Role::Auditor], vec![clerk()]);
     for separated_role in ["agent", "clerk", "reader"] {
         fixture.set_separation(separated_role, "auditor");
@@ -202,7 +202,7 @@ fn separation_covers_custom_and_wider_roles() {
 }
 
 #[test]
-fn separation_prefers_administrator_and_counts_withheld_roles() {
+fn separation_of_duties_keeps_administrator_role_and_includes_withheld_roles() {
     let mut fixture = RightsFixture::new(&[Role::Agent, Role::TenantAdmin], Vec::new());
     fixture.set_separation("agent", "tenant-admin");
     assert_eq!(fixture.effective_grants(), [Grant::unrestricted(Role::TenantAdmin)]);
@@ -232,7 +232,7 @@ fn strict_mode_withholds_unapproved_non_administrator_roles() {
 }
 
 #[test]
-fn strict_service_account_needs_networks_and_attested_owner() {
+fn service_account_in_strict_mode_needs_networks_and_attested_owner() {
     let bound_to = |networks: &[&str]| {
         let networks = networks.iter().map(|network| network.parse().unwrap()).collect();
         Some(ServiceAccount { owner: UserId::new(1), expires_ms: u64::MAX, networks, secrets: Vec::new() })

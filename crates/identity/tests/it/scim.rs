@@ -13,7 +13,7 @@ fn carol() -> DirectoryUser {
 }
 
 #[test]
-fn patch_accepts_vendor_dialects() {
+fn scim_patch_accepts_vendor_dialects() {
     let patch = json!({"Operations": [
         {"op": "Replace", "path": "active", "value": "False"},
         {"op": "Add", "path": "emails[type eq \"work\"].value", "value": "old@acme.example"},
@@ -38,7 +38,7 @@ fn patch_accepts_vendor_dialects() {
 }
 
 #[test]
-fn manager_patch_accepts_list_and_short_path() {
+fn scim_manager_patch_accepts_list_and_short_path() {
     let apply = |user: &DirectoryUser, operation: Value| user.apply_patch(&json!({"Operations": [operation]}));
     let sue = json!({"$ref": "https://node/scim/v2/Users/acme-sue", "value": "acme-sue"});
     for path in ["manager", MANAGER] {
@@ -51,7 +51,7 @@ fn manager_patch_accepts_list_and_short_path() {
 }
 
 #[test]
-fn filter_supports_only_eq_and_conjunction() {
+fn scim_filter_supports_only_equality_and_conjunction() {
     let emails = json!([{"type": "home", "value": "c@home.example"}, {"type": "work", "value": "c@acme.example"}]);
     let attributes = json!({"emails": emails, "manager": "acme-sue", "active": true, "displayName": "Ng and \"Co]"});
     let user = carol().apply_patch(&json!({"Operations": [{"op": "add", "value": attributes}]})).unwrap();
@@ -80,7 +80,7 @@ fn filter_supports_only_eq_and_conjunction() {
 }
 
 #[test]
-fn generated_login_is_unique_and_not_reserved() {
+fn scim_generates_unique_unreserved_login() {
     assert_eq!(carol().generate_login("acme", |login| login == "acme-carol-ng").unwrap().as_str(), "acme-carol-ng-2");
     assert!(
         DirectoryUser::parse(&json!({"userName": "Support@acme.example"}))
@@ -100,7 +100,7 @@ fn any_operation() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn arbitrary_patch_fails_or_yields_valid_user(operations in prop::collection::vec(any_operation(), 1..4)) {
+    fn arbitrary_scim_patch_fails_or_yields_valid_user(operations in prop::collection::vec(any_operation(), 1..4)) {
         if let Ok(user) = carol().apply_patch(&json!({"Operations": operations})) {
             prop_assert_eq!(DirectoryUser::parse(&user.to_resource("id", "")), Ok(user));
         }

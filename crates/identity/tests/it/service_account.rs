@@ -36,7 +36,7 @@ fn error_code(
 }
 
 #[test]
-fn previous_secret_works_during_overlap() {
+fn previous_service_account_secret_works_briefly_after_rotation() {
     let carol = test_account(5, vec![Grant::unrestricted(Role::Agent)]);
     let mut service_account = new_service_account(&[]);
     let first = service_account.rotate(&carol.login, NOW_MS, &SeededEntropy(1));
@@ -62,7 +62,7 @@ fn previous_secret_works_during_overlap() {
 }
 
 #[test]
-fn secret_needs_active_account_and_allowed_network() {
+fn service_account_secret_needs_active_account_and_allowed_network() {
     let carol = test_account(5, vec![Grant::unrestricted(Role::Agent)]);
     let mut service_account = new_service_account(&["10.1.0.0/16", "2001:db8::/32"]);
     let token = service_account.rotate(&carol.login, NOW_MS, &SeededEntropy(1));
@@ -98,7 +98,7 @@ fn secret_needs_active_account_and_allowed_network() {
 }
 
 #[test]
-fn network_parses_with_optional_prefix() {
+fn network_parser_accepts_optional_prefix_length() {
     for (text, expected) in [("10.1.0.0/16", "10.1.0.0/16"), ("10.1.2.3", "10.1.2.3/32"), ("::/0", "::/0")] {
         assert_eq!(text.parse::<Network>().unwrap().to_string(), expected);
     }

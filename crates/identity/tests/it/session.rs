@@ -34,7 +34,7 @@ fn verify(keys: &SessionKeys, token: &str, account: &Account) -> Result<Session,
 
 // Invariant (sessions): A session works from its address only, until it expires.
 #[test]
-fn token_is_bound_to_address_and_expires() {
+fn session_token_is_bound_to_address_and_expires() {
     let keys = session_keys(&[1]);
     let carol = agent();
     let issued = keys.issue(&carol, client_address(), true, NOW_MS, HOUR_MS, crate::SESSION_ID);
@@ -84,7 +84,7 @@ fn logout_or_account_change_ends_session() {
 }
 
 #[test]
-fn newest_key_signs_and_all_keys_verify() {
+fn newest_session_key_signs_and_all_keys_verify() {
     let carol = agent();
     let token = issue(&session_keys(&[1]), &carol, false);
     assert!(verify(&session_keys(&[1, 2]), &token, &carol).is_ok());
@@ -95,7 +95,7 @@ fn newest_key_signs_and_all_keys_verify() {
 }
 
 #[test]
-fn token_of_other_cluster_is_rejected() {
+fn session_token_of_other_cluster_is_rejected() {
     let other = identity::SessionKey::generate(identity::KeyId::FIRST, &SeededEntropy(200));
     let token = issue(&SessionKeys::new(&[other]).unwrap(), &agent(), false);
     assert_eq!(verify(&session_keys(&[1]), &token, &agent()).unwrap_err(), SessionError::Malformed);
@@ -127,7 +127,7 @@ fn consistency_token_is_bound_to_cluster_and_tenant() {
 }
 
 #[test]
-fn scope_needs_second_factor_and_changed_password() {
+fn tenant_scope_requires_second_factor_and_completed_password_change() {
     let keys = session_keys(&[1]);
     let scope = |account: &Account, second_factor, tenant| {
         verify(&keys, &issue(&keys, account, second_factor), account).unwrap().scope(TenantId::new(tenant))

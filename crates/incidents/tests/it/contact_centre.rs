@@ -58,7 +58,7 @@ fn rule_ids(incident: &Incident) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn normal_week_raises_only_low_incidents() {
+fn normal_contact_centre_week_raises_only_low_severity_incidents() {
     let incidents = replay_week(1, Vec::new());
     let rules: BTreeSet<&str> = incidents.iter().flat_map(rule_ids).collect();
     assert_eq!(rules, BTreeSet::from(["first_call_to_country", "sip_guessing_slow", "sip_many_phones_refused"]));
@@ -66,7 +66,7 @@ fn normal_week_raises_only_low_incidents() {
 }
 
 #[test]
-fn toll_fraud_forms_one_incident() {
+fn toll_fraud_alerts_are_grouped_into_one_incident() {
     let incidents = replay_week(2, scenarios::toll_fraud(MONDAY_S + 5 * DAY_S + 7_200, 60));
     let severe: Vec<&Incident> = incidents.iter().filter(|incident| incident.severity > Severity::Low).collect();
     let [incident] = severe[..] else { panic!("{:?}", severe.iter().map(|item| &item.title).collect::<Vec<_>>()) };
@@ -83,7 +83,7 @@ fn toll_fraud_forms_one_incident() {
 const PROVIDER: Company = Company { seed: 3, seats: 0, calls: 0 };
 
 #[test]
-fn normal_year_parses_and_stays_low() {
+fn normal_year_of_system_logs_raises_only_low_severity_incidents() {
     let year = PROVIDER.system_logs(MONDAY_S..MONDAY_S + 365 * DAY_S);
     // Rules read most events of Windows as they are, without a parser.
     for line in year.iter().take(500).filter_map(CompanyEvent::log_line).filter(|line| !line.contains("EventID")) {

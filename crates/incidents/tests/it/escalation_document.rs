@@ -73,7 +73,7 @@ fn assert_error(original: &str, replacement: &str, line: u32, is_expected: impl 
 }
 
 #[test]
-fn valid_document_defines_policies_and_recipients() {
+fn escalation_document_parser_reads_policies_and_recipients() {
     let config = parse_valid(DOCUMENT);
     let policy = config.policy("acme", Severity::High).unwrap();
     assert_eq!((&*policy.name, policy.repeats, policy.round_ms()), ("grave", 2, 990_000));
@@ -89,7 +89,7 @@ fn valid_document_defines_policies_and_recipients() {
 }
 
 #[test]
-fn errors_report_kind_and_line() {
+fn escalation_document_errors_include_kind_and_line() {
     assert_error("version = 1", "version = 2", 1, |reason| {
         matches!(reason, PolicyErrorKind::UnsupportedVersion { found: 2 })
     });
@@ -139,7 +139,7 @@ fn errors_report_kind_and_line() {
 }
 
 #[test]
-fn unknown_time_zone_is_rejected() {
+fn schedule_with_unknown_time_zone_is_rejected() {
     let text = DOCUMENT.replace("Europe/Berlin", "Mars/Base");
     let errors = parse("soc.toml", text.as_bytes()).unwrap_err();
     assert!(
@@ -148,7 +148,7 @@ fn unknown_time_zone_is_rejected() {
 }
 
 #[test]
-fn document_limits_are_enforced() {
+fn escalation_document_size_and_count_limits_are_enforced() {
     assert_eq!(parse("x", &vec![b' '; 600_000]).unwrap_err()[0].reason, PolicyErrorKind::TooLarge);
     assert_eq!(parse("x", b"\xff").unwrap_err()[0].reason, PolicyErrorKind::NotUtf8);
     let many_errors = format!("version = 1\n{}", "[[team]]\nname = \"a\"\nmembers = [\"nobody\"]\n".repeat(1_000));
@@ -164,12 +164,12 @@ fn document_limits_are_enforced() {
 
 proptest! {
     #[test]
-    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+    fn escalation_document_parser_never_panics_on_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
         let _ = parse("x", &bytes);
     }
 
     #[test]
-    fn damaged_document_reports_valid_lines(
+    fn corrupted_escalation_document_errors_have_valid_line_numbers(
         offset in 0..DOCUMENT.len(),
         length in 0..40usize,
         replacement in "\\PC{0,20}|[\\[\\]{}\"=\\n,.:0-9-]{0,20}",
@@ -184,7 +184,7 @@ proptest! {
 }
 
 #[test]
-fn joining_and_risk_settings_are_parsed() {
+fn escalation_document_parser_reads_alert_grouping_and_risk_settings() {
     let extra = "[joining]\nnever = [\"address:10.0.0.9\"]\nwindow = \"2h\"\n[risk]\nhalf_life = \"12h\"\n";
     let config = parse_valid(&format!("{DOCUMENT}{extra}"));
     assert_eq!(config.join_stop_list.iter().map(|entity| &*entity.name).collect::<Vec<_>>(), ["10.0.0.9"]);
@@ -199,7 +199,7 @@ fn joining_and_risk_settings_are_parsed() {
 }
 
 #[test]
-fn policy_without_fallback_only_warns() {
+fn escalation_policy_without_fallback_is_accepted_with_warning() {
     let warnings = parse_valid(DOCUMENT).warnings();
     assert_eq!(warnings, ["policy all has no fallback: nobody is paged if its last step is not acknowledged"]);
 }

@@ -42,7 +42,7 @@ fn on_call(config: &EscalationConfig, text: &str) -> Option<String> {
 }
 
 #[test]
-fn hand_over_keeps_local_time_across_dst() {
+fn on_call_handover_keeps_local_time_across_dst() {
     let config = config(WEEKLY, STEPS);
     assert_eq!(on_call(&config, "2026-03-02T07:59:59Z"), None, "before the first turn");
     assert_eq!(on_call(&config, "2026-03-02T08:00:00Z").as_deref(), Some("ann"), "nine in Berlin's winter");
@@ -56,7 +56,7 @@ fn hand_over_keeps_local_time_across_dst() {
 }
 
 #[test]
-fn overnight_layer_overrides_earlier_layer() {
+fn overnight_schedule_layer_takes_precedence_over_earlier_layer() {
     let night = "\n[[schedule.layer]]\nmembers = [\"eve\"]\nfrom = \"2026-03-02\"\nhand_over = \"09:00\"\nevery_days = 1\n\
          days = [\"friday\"]\nhours = [\"22:00\", \"06:00\"]";
     let config = config(&format!("{WEEKLY}{night}"), STEPS);
@@ -70,7 +70,7 @@ fn overnight_layer_overrides_earlier_layer() {
 }
 
 #[test]
-fn override_takes_precedence_over_layers() {
+fn on_call_override_takes_precedence_over_schedule_layers() {
     let override_toml =
         "\n[[schedule.override]]\nlogin = \"eve\"\nfrom = \"2026-03-04T09:00\"\nto = \"2026-03-05T09:00\"";
     let config = config(&format!("{WEEKLY}{override_toml}"), STEPS);
@@ -81,7 +81,7 @@ fn override_takes_precedence_over_layers() {
 }
 
 #[test]
-fn hand_over_during_dst_change_happens_once() {
+fn on_call_handover_during_dst_change_happens_once() {
     let daily = |from: &str| {
         format!(
             "time_zone = \"Europe/Berlin\"\n[[schedule.layer]]\nmembers = [\"ann\", \"bob\"]\nfrom = \"{from}\"\n\
@@ -121,7 +121,7 @@ fn record_sent(engine: &mut IncidentEngine, now_ms: u64, page: &DuePage) {
 }
 
 #[test]
-fn steps_repeat_in_order_then_fall_back() {
+fn escalation_repeats_steps_in_order_then_pages_fallback() {
     let config = config(WEEKLY, STEPS);
     let mut engine = engine(1);
     let (id, started_ms) = open_incident(&mut engine, Severity::High);
@@ -165,7 +165,7 @@ fn acknowledgement_stops_pages_until_severity_rises() {
 }
 
 #[test]
-fn muted_incident_pages_again_after_mute() {
+fn paging_resumes_when_incident_mute_expires() {
     let config = config(WEEKLY, STEPS);
     let mut engine = engine(1);
     let (id, started_ms) = open_incident(&mut engine, Severity::Medium);
@@ -186,7 +186,7 @@ fn muted_incident_pages_again_after_mute() {
 }
 
 #[test]
-fn schedule_gap_pages_fallback() {
+fn fallback_is_paged_when_nobody_is_on_call() {
     let gap = "time_zone = \"UTC\"\n[[schedule.layer]]\nmembers = [\"ann\"]\nfrom = \"2099-01-01\"\nhand_over = \"09:00\"\nevery_days = 1";
     let config = config(gap, STEPS);
     let mut engine = engine(1);
@@ -201,7 +201,7 @@ fn schedule_gap_pages_fallback() {
 }
 
 #[test]
-fn only_latest_step_pages_after_outage() {
+fn only_latest_escalation_step_is_paged_after_outage() {
     let config = config(WEEKLY, STEPS);
     let mut engine = engine(1);
     let (id, started_ms) = open_incident(&mut engine, Severity::High);
@@ -215,7 +215,7 @@ fn only_latest_step_pages_after_outage() {
 }
 
 #[test]
-fn hand_over_does_not_repeat_step() {
+fn on_call_handover_does_not_repeat_escalation_step() {
     let config = config(WEEKLY, STEPS);
     let mut engine = engine(1);
     let started_ms = parse_ms("2026-03-09T07:55:00Z");
@@ -232,7 +232,7 @@ fn hand_over_does_not_repeat_step() {
 proptest! {
     /// Nodes poll at random times, send, and crash before or after they record the sent notifications.
     #[test]
-    fn failover_keeps_page_ids_stable(
+    fn escalation_notification_ids_are_stable_across_failover(
         polls in prop::collection::vec((0..90 * MINUTE_MS, any::<bool>()), 1..40),
         acknowledged_after in prop::option::of(0..90 * MINUTE_MS),
     ) {

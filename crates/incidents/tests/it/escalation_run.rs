@@ -123,7 +123,7 @@ fn advance_steps(
 }
 
 #[test]
-fn later_policy_starts_at_first_step() {
+fn policy_applied_after_incident_opened_starts_at_first_step() {
     let mut engine = engine(1);
     let id = open_incident(&mut engine);
     let applied_ms = NOW_MS + 100 * HOUR_MS;
@@ -139,7 +139,7 @@ fn later_policy_starts_at_first_step() {
 }
 
 #[test]
-fn conditions_skip_old_or_low_risk_incidents() {
+fn policy_conditions_prevent_paging_for_old_or_low_risk_incidents() {
     let mut engine = engine(1);
     let old_ms = NOW_MS - 2_400 * HOUR_MS;
     let old = step(&mut engine, NOW_MS, IncidentInput::Alert(alert(1, old_ms, Severity::High, &[(User, "ann")]))).0.id;
@@ -169,7 +169,7 @@ fn conditions_skip_old_or_low_risk_incidents() {
 }
 
 #[test]
-fn run_without_pages_is_not_stored() {
+fn escalation_run_without_notifications_is_not_stored() {
     let mut engine = engine(1);
     let id = open_incident(&mut engine);
     let update = advance(None, &EscalationConfig::default(), &escalation_state(&engine, id), NOW_MS);
@@ -177,7 +177,7 @@ fn run_without_pages_is_not_stored() {
 }
 
 #[test]
-fn run_round_trips_through_json() {
+fn escalation_run_round_trips_through_json() {
     let mut engine = engine(1);
     let id = open_incident(&mut engine);
     let run = advance(None, &config(), &escalation_state(&engine, id), NOW_MS).run.unwrap();
@@ -186,7 +186,7 @@ fn run_round_trips_through_json() {
 }
 
 #[test]
-fn deadline_reminders_are_due_at_each_mark() {
+fn deadline_reminders_are_due_at_half_three_quarters_and_expiry() {
     let config = config();
     let mut engine = engine(1);
     let id = open_incident(&mut engine);
@@ -218,7 +218,7 @@ fn deadline_reminders_are_due_at_each_mark() {
 }
 
 #[test]
-fn assets_must_be_valid_and_unique() {
+fn escalation_document_rejects_invalid_and_duplicate_assets() {
     let parse_with = |asset: &str| {
         let policy = "[[policy]]\nname = \"p\"\nseverity_min = \"low\"\n[[policy.step]]\nnotify = [\"person:a\"]\n\
              acknowledge_within = \"1m\"\n[[person]]\nlogin = \"a\"\nemail = \"a@b.c\"\n";
@@ -241,7 +241,7 @@ fn assets_must_be_valid_and_unique() {
 proptest! {
     /// Two nodes both believe that they hold the lease and take over from each other at random times.
     #[test]
-    fn competing_leaders_send_each_step_once(
+    fn competing_leaders_send_each_escalation_step_once(
         polls in prop::collection::vec((0..2usize, 0..40 * MINUTE_MS, any::<bool>()), 1..60),
         acknowledged_after in prop::option::of(0..40 * MINUTE_MS),
     ) {
@@ -281,7 +281,7 @@ proptest! {
 }
 
 #[test]
-fn undelivered_page_times_out_once() {
+fn undelivered_notification_times_out_once() {
     let config = config();
     let mut engine = engine(1);
     let id = step(&mut engine, NOW_MS, IncidentInput::Alert(alert(1, NOW_MS, Severity::High, &[(User, "ann")]))).0.id;
@@ -304,7 +304,7 @@ fn undelivered_page_times_out_once() {
 const LEGACY_RUN_JSON: &str = r#"{"version":1,"incident":"01010101010101010101010101010101","cause":{"kind":"opened"},"begun_ms":5,"policy":"all","standing":"running","reached":null,"told":["person:ann"],"sent":[]}"#;
 
 #[test]
-fn legacy_run_decodes() {
+fn escalation_run_stored_without_delivery_tracking_is_readable() {
     let run: EscalationRun = serde_json::from_str(LEGACY_RUN_JSON).unwrap();
     assert!(run.waiting.is_empty() && run.status == RunStatus::Running);
 }

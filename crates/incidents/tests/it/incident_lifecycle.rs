@@ -20,7 +20,7 @@ fn raise_alert(engine: &mut IncidentEngine, number: u8, severity: Severity, user
 }
 
 #[test]
-fn common_entity_stops_joining_alerts() {
+fn frequently_seen_entity_no_longer_groups_alerts() {
     let mut engine = IncidentEngine::new(EngineOptions::default());
     let gateway = (Address, "10.0.0.1");
     let mut ids = Vec::new();
@@ -42,7 +42,7 @@ fn common_entity_stops_joining_alerts() {
 }
 
 #[test]
-fn full_incident_opens_another() {
+fn alerts_beyond_incident_limit_open_new_incident() {
     let mut engine = IncidentEngine::new(EngineOptions::default());
     for number in 0..600u16 {
         let mut template = alert((number % 250) as u8, NOW_MS, Severity::Low, &[(User, "ann")]);
@@ -62,7 +62,7 @@ fn full_incident_opens_another() {
 }
 
 #[test]
-fn placeholder_and_stop_listed_entities_never_join() {
+fn placeholder_and_stop_listed_entities_never_group_alerts() {
     let mut engine =
         IncidentEngine::new(EngineOptions { stop_list: [entity(User, "monitor")].into(), ..EngineOptions::default() });
     for (name, kind) in [("127.0.0.1", Address), ("-", User), ("monitor", User)] {
@@ -85,7 +85,7 @@ fn placeholder_and_stop_listed_entities_never_join() {
 }
 
 #[test]
-fn bridging_alert_merges_incidents_unless_undone() {
+fn alert_matching_two_incidents_merges_them_unless_undone() {
     let mut engine = engine(1);
     let pair = |user: &'static str, address: &'static str| [(User, user), (Address, address)];
     let (a, _) =
@@ -127,7 +127,7 @@ fn manually_rated_incidents_are_not_auto_merged() {
 }
 
 #[test]
-fn merge_and_split_support_undo_and_redo() {
+fn incident_merge_and_split_can_be_undone_and_redone() {
     let mut engine = engine(1);
     let a = raise_alert(&mut engine, 1, Severity::Low, "ann");
     let b = raise_alert(&mut engine, 2, Severity::High, "bob");
@@ -177,7 +177,7 @@ fn merge_and_split_support_undo_and_redo() {
 }
 
 #[test]
-fn invalid_status_transitions_are_refused() {
+fn invalid_incident_status_transitions_are_refused() {
     let mut engine = engine(1);
     let id = raise_alert(&mut engine, 1, Severity::Low, "ann");
     let set_status = |engine: &mut IncidentEngine, to| {
@@ -238,7 +238,7 @@ fn continued_burst_reopens_closed_incident() {
 }
 
 #[test]
-fn open_deadline_prevents_closing() {
+fn open_reporting_deadline_prevents_closing_incident() {
     let mut engine = engine(1);
     let id = raise_alert(&mut engine, 1, Severity::Low, "ann");
     let deadline = DeadlineKind::GdprAuthority;
@@ -262,7 +262,7 @@ fn open_deadline_prevents_closing() {
 }
 
 #[test]
-fn mute_stops_pages_but_not_risk() {
+fn incident_mute_stops_paging_but_risk_still_accumulates() {
     let mut engine = engine(1);
     let id = raise_alert(&mut engine, 1, Severity::Medium, "ann");
     let weights = RiskWeights::default();
@@ -319,7 +319,7 @@ fn risk_reflects_saturation_decay_criticality_and_tactics() {
 }
 
 #[test]
-fn severity_and_priority_are_independent() {
+fn incident_severity_and_priority_are_independent() {
     let mut engine = engine(1);
     let id = raise_alert(&mut engine, 1, Severity::Critical, "ann");
     let incident = engine.get(id).unwrap();
@@ -382,7 +382,7 @@ fn timeline_sorts_events_alerts_and_changes() {
 }
 
 #[test]
-fn eviction_drops_only_settled_incidents() {
+fn eviction_drops_closed_incidents_and_keeps_open_ones() {
     let mut engine = IncidentEngine::new(EngineOptions { closed_max: 20, ..EngineOptions::default() });
     let open = raise_alert(&mut engine, 0, Severity::Low, "open");
     for number in 1..=200 {
@@ -395,7 +395,7 @@ fn eviction_drops_only_settled_incidents() {
 }
 
 #[test]
-fn large_alert_fits_and_oversized_text_is_refused() {
+fn incident_accepts_large_alert_but_refuses_oversized_comment() {
     let mut engine = engine(1);
     let long = "\u{1f}\"ö".repeat(100);
     let entities = (0..60).map(|n| Entity { kind: User, name: format!("{n}{long}").into() }).collect();
@@ -430,7 +430,7 @@ fn large_alert_fits_and_oversized_text_is_refused() {
 const GOLDEN_CHANGE_JSON: &str = r#"{"version":1,"incident":"01010101010101010101010101010101","hlc":117667764633600007,"region":2,"by":"ann","why":"same burst","deed":{"kind":"merged","from":"02020202020202020202020202020202"}}"#;
 
 #[test]
-fn change_encoding_is_stable() {
+fn incident_change_encoding_is_stable() {
     let change = Change::decode(GOLDEN_CHANGE_JSON.as_bytes()).unwrap();
     assert_eq!(change.encode().unwrap(), GOLDEN_CHANGE_JSON);
     assert_eq!(change.id().to_string(), "42b248b66a44bb1bd4ff0720901a29cb");
@@ -442,7 +442,7 @@ fn change_encoding_is_stable() {
 
 proptest! {
     #[test]
-    fn change_decoding_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..300), offset in 0..180usize, new_byte in any::<u8>()) {
+    fn incident_change_decoding_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..300), offset in 0..180usize, new_byte in any::<u8>()) {
         let _ = Change::decode(&bytes);
         let mut mutated = GOLDEN_CHANGE_JSON.as_bytes().to_vec();
         mutated[offset] = new_byte;
@@ -495,7 +495,7 @@ fn raising_severity_manually_restarts_alarm() {
 }
 
 #[test]
-fn closing_appends_to_existing_post_mortem() {
+fn closing_incident_appends_to_existing_post_mortem() {
     let mut engine = engine(1);
     let first = raise_alert(&mut engine, 1, Severity::Low, "ann");
     let second = raise_alert(&mut engine, 2, Severity::Low, "bob");
@@ -511,7 +511,7 @@ fn closing_appends_to_existing_post_mortem() {
 }
 
 #[test]
-fn full_history_still_allows_acknowledge_and_close() {
+fn incident_with_full_history_can_be_acknowledged_and_closed() {
     let mut engine = engine(1);
     let first = alert(1, NOW_MS, Severity::High, &[(User, "ann")]);
     let id = step(&mut engine, NOW_MS, IncidentInput::Alert(first.clone())).0.id;
@@ -534,7 +534,7 @@ fn full_history_still_allows_acknowledge_and_close() {
 
 // Invariant (incidents): A clock that is ahead does not suppress pages.
 #[test]
-fn fast_clock_does_not_postpone_alarm() {
+fn clock_running_ahead_does_not_postpone_incident_alarm() {
     let mut skewed = engine(1);
     let year_ms = 365 * 24 * HOUR_MS;
     let (incident, opened) =
@@ -551,7 +551,7 @@ fn fast_clock_does_not_postpone_alarm() {
 }
 
 #[test]
-fn stop_list_changes_apply_at_runtime() {
+fn alert_grouping_stop_list_can_be_changed_at_runtime() {
     let mut engine = engine(1);
     engine.set_join_options([entity(User, "ann")].into(), HOUR_MS);
     assert_ne!(raise_alert(&mut engine, 1, Severity::Low, "ann"), raise_alert(&mut engine, 2, Severity::Low, "ann"));
@@ -560,7 +560,7 @@ fn stop_list_changes_apply_at_runtime() {
 }
 
 #[test]
-fn undoing_closed_split_leaves_original_open() {
+fn undoing_split_of_closed_part_leaves_original_incident_open() {
     let mut engine = engine(1);
     let original = raise_alert(&mut engine, 1, Severity::High, "ann");
     let merged = raise_alert(&mut engine, 2, Severity::Low, "bob");

@@ -152,7 +152,7 @@ proptest! {
 
     // Invariant (incidents): No alert of an incident is lost by merging and splitting in several regions.
     #[test]
-    fn regions_converge_for_any_order_and_batching(
+    fn incidents_converge_across_regions_for_any_order_and_batching(
         (produced, shuffled) in any_actions().prop_map(run_actions).prop_flat_map(|produced| (Just(produced.clone()), Just(produced).prop_shuffle())),
         sizes in prop::collection::vec(1..7usize, 1..5),
     ) {
@@ -166,7 +166,7 @@ proptest! {
     }
 
     #[test]
-    fn restored_engine_matches_its_changes(actions in any_actions()) {
+    fn restored_incident_engine_equals_index_built_from_same_changes(actions in any_actions()) {
         let single_region: Vec<_> = actions.into_iter().map(|(_, after_ms, action)| (0, after_ms, action)).collect();
         let produced = run_actions(single_region);
         let mut restored = engine(1);
@@ -182,7 +182,7 @@ proptest! {
 
 /// Applies a few contradicting changes in every order.
 #[test]
-fn conflicting_changes_converge_in_every_order() {
+fn conflicting_incident_changes_converge_in_every_order() {
     let mut region_1 = engine(1);
     let mut region_2 = engine(2);
     let mut region_3 = engine(3);
@@ -232,7 +232,7 @@ fn permute(changes: &mut Vec<Change>, from: usize, visit: &mut impl FnMut(&[Chan
 }
 
 #[test]
-fn concurrently_grouped_alert_has_one_incident() {
+fn alert_grouped_in_two_regions_ends_up_in_one_incident() {
     let mut region_1 = engine(1);
     let mut region_2 = engine(2);
     let (ann, first) =
@@ -257,7 +257,7 @@ fn concurrently_grouped_alert_has_one_incident() {
 }
 
 #[test]
-fn join_concurrent_with_close_reopens_incident() {
+fn alert_added_concurrently_with_closing_reopens_incident() {
     let mut region_1 = engine(1);
     let mut region_2 = engine(2);
     let (incident, opening) =
@@ -277,7 +277,7 @@ fn join_concurrent_with_close_reopens_incident() {
 }
 
 #[test]
-fn alert_joining_void_split_goes_to_original() {
+fn alert_added_to_invalidated_split_moves_to_original_incident() {
     let mut region_1 = engine(1);
     let mut region_2 = engine(2);
     let (ann, first) =
@@ -303,7 +303,7 @@ fn alert_joining_void_split_goes_to_original() {
 }
 
 #[test]
-fn superseded_alert_follows_its_split() {
+fn superseded_alert_stays_with_its_replacement_after_incident_split() {
     let mut engine = engine(1);
     let (ann, first) =
         step(&mut engine, NOW_MS, IncidentInput::Alert(alert(1, NOW_MS, Severity::Low, &[(User, "ann")])));

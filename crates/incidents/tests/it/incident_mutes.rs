@@ -41,7 +41,7 @@ fn muted_entity_accrues_risk_without_paging() {
 }
 
 #[test]
-fn incident_pages_unless_all_alerts_are_muted() {
+fn incident_is_muted_only_if_all_its_alerts_are() {
     let mut engine = engine(1);
     step(&mut engine, NOW_MS, IncidentInput::Alert(alert(1, NOW_MS, Severity::Medium, &[(User, "ann")])));
     let (incident, _) =
@@ -60,7 +60,7 @@ fn incident_pages_unless_all_alerts_are_muted() {
 }
 
 #[test]
-fn mute_requires_end_and_reason() {
+fn mute_requires_end_time_and_reason() {
     let valid = new_mute(MuteSubject::Rule("r".into()), NOW_MS + 1);
     assert_eq!(valid.validate(NOW_MS), Ok(()));
     assert_eq!(valid.validate(NOW_MS + 1), Err(MuteError::TimeOutOfRange));
@@ -70,7 +70,7 @@ fn mute_requires_end_and_reason() {
 }
 
 #[test]
-fn command_with_stale_version_is_refused() {
+fn incident_command_with_stale_version_is_refused() {
     let mut engine = engine(1);
     let (a, _) = step(&mut engine, NOW_MS, IncidentInput::Alert(alert(1, NOW_MS, Severity::Low, &[(User, "ann")])));
     let (b, _) = step(&mut engine, NOW_MS, IncidentInput::Alert(alert(2, NOW_MS, Severity::Low, &[(User, "bob")])));
@@ -111,7 +111,7 @@ fn command_with_stale_version_is_refused() {
 }
 
 #[test]
-fn graph_links_entities_of_same_alert() {
+fn entity_graph_connects_entities_of_same_alert() {
     let mut engine = engine(1);
     let pair = [(User, "ann"), (Address, "10.0.0.1")];
     step(&mut engine, NOW_MS, IncidentInput::Alert(alert(1, NOW_MS, Severity::Low, &pair)));

@@ -19,7 +19,7 @@ fn alerts_with(entity_sets: &[&[(EntityKind, &str)]]) -> Vec<Alert> {
 }
 
 #[test]
-fn extensions_and_private_addresses_join_within_tenant() {
+fn phone_extensions_and_private_addresses_group_alerts_only_within_tenant() {
     let extension = (User, "100");
     let private_address = (Address, "10.0.0.5");
     let public_address = (Address, "203.0.113.9");
@@ -38,14 +38,14 @@ fn extensions_and_private_addresses_join_within_tenant() {
 }
 
 #[test]
-fn phone_number_joins_callback_but_not_agents() {
+fn shared_phone_number_groups_callback_but_not_unrelated_agents() {
     let number = (Number, "+2165550103");
     assert_eq!(group_indexes(alerts_with(&[&[(User, "100"), number], &[(User, "101"), number]])), [0, 1]);
     assert_eq!(group_indexes(alerts_with(&[&[number], &[(User, "101"), number]])), [0, 0]);
 }
 
 #[test]
-fn accounts_granted_together_get_separate_incidents() {
+fn later_alerts_of_accounts_granted_together_open_separate_incidents() {
     let root = (User, "root");
     let ann = (User, "ann");
     let bob = (User, "bob");
@@ -58,14 +58,14 @@ fn accounts_granted_together_get_separate_incidents() {
 }
 
 #[test]
-fn tenant_and_node_alone_do_not_join() {
+fn shared_tenant_and_node_alone_do_not_group_alerts() {
     let acme = (Tenant, "acme");
     let node = (Node, "eu-1");
     assert_eq!(group_indexes(alerts_with(&[&[acme, node, (User, "ann")], &[acme, node], &[acme, node]])), [0, 1, 2]);
 }
 
 #[test]
-fn title_comes_from_most_severe_alert() {
+fn incident_title_comes_from_most_severe_alert() {
     let mut engine = engine(0);
     for (number, severity, title) in [(1, Severity::Low, 1), (2, Severity::Critical, 2), (3, Severity::High, 2)] {
         let (incident, _) =

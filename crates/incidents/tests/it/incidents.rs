@@ -10,7 +10,7 @@ use incidents::{
 };
 
 #[test]
-fn alerts_group_by_shared_address() {
+fn alerts_with_shared_address_are_grouped_into_one_incident() {
     let mut engine = IncidentEngine::new(EngineOptions::default());
     let region = (EntityKind::Region, "eu");
     let (first, _) = step(

@@ -39,7 +39,7 @@ fn failed(revision: u64) -> TicketChangeKind {
 }
 
 #[test]
-fn sync_status_tracks_newest_revision() {
+fn ticket_sync_status_reflects_newest_revision() {
     let no_sinks = BTreeSet::new();
     let mut ticket = Ticket::fold([opening_change()]).expect("it was opened");
     assert_eq!(
@@ -65,7 +65,7 @@ fn sync_status_tracks_newest_revision() {
 }
 
 #[test]
-fn acceptance_replaces_earlier_failure() {
+fn successful_ticket_delivery_replaces_earlier_failure() {
     let mut ticket = Ticket::fold([opening_change()]).expect("it was opened");
     ticket.apply(&change(1, 1, failed(1))).unwrap();
     ticket.apply(&change(2, 1, sent(1))).unwrap();
@@ -78,7 +78,7 @@ fn acceptance_replaces_earlier_failure() {
 }
 
 #[test]
-fn revisions_skip_no_ops_and_are_bounded() {
+fn ticket_rejects_no_op_changes_and_limits_revisions() {
     let mut ticket = Ticket::fold([opening_change()]).expect("it was opened");
     let field =
         |value: Option<&str>| TicketChangeKind::FieldSet { name: "project".into(), value: value.map(str::to_owned) };
@@ -99,7 +99,7 @@ fn revisions_skip_no_ops_and_are_bounded() {
 }
 
 #[test]
-fn empty_or_long_texts_are_rejected() {
+fn ticket_changes_with_empty_or_oversized_text_are_rejected() {
     let long = "x".repeat(9_000);
     for invalid in [
         TicketChangeKind::Titled { title: " ".into() },
@@ -139,7 +139,7 @@ fn any_change() -> impl Strategy<Value = TicketChange> {
 
 proptest! {
     #[test]
-    fn ticket_ignores_change_order(
+    fn ticket_state_is_independent_of_change_order(
         (changes, shuffled) in prop::collection::vec(any_change(), 0..30)
             .prop_flat_map(|changes| (Just(changes.clone()), Just(changes).prop_shuffle())),
     ) {

@@ -51,7 +51,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn row_encoding_matches_first_release(rows: Vec<RowUpdate>) {
+        fn lease_checkpoint_encoding_matches_first_release(rows: Vec<RowUpdate>) {
             let expected = encode(&("detect/0", 3_u64, 4_u64, true, &rows, Vec::<RecordTransaction>::new()));
             let checkpoint = LeaseCheckpoint { task: "detect/0".into(), epoch: 3, number: 4, is_last: true, rows, writes: Vec::new() };
             prop_assert_eq!(&encode(&checkpoint), &expected);

@@ -317,12 +317,12 @@ pub(super) fn end_for_leaver(
 fn end_grants(
     control: &mut ControlState,
     view: &mut StateView,
-    accesses: Vec<Arc<AccessGrant>>,
+    grants: Vec<Arc<AccessGrant>>,
     (reason, now_ms): (&str, u64),
     cause: &AuditDraft,
 ) -> Vec<AuditDraft> {
     let mut drafts = Vec::new();
-    for mut access in accesses.into_iter().map(Arc::unwrap_or_clone) {
+    for mut access in grants.into_iter().map(Arc::unwrap_or_clone) {
         let policy = control.access.signed_policy(&access);
         let Some(act) = access.end(&policy, reason, now_ms) else { continue };
         drafts.push(AuditDraft {

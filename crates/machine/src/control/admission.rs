@@ -195,16 +195,16 @@ fn seek_approval(
     let approved = existing.clone().filter(|existing| existing.stage == ProposalStage::Approved);
     let approved =
         approved.map(|approved| Proposal { stage: ProposalStage::Done, document: String::new(), ..approved });
-    if let Some(used) = draft
+    if let Some(approval) = draft
         .request_id
         .as_deref()
         .and_then(|request| super::plan::covering_plan(control, &candidate, request))
         .or(approved)
     {
-        let fields = vec![format!("blake3:{}", hex::encode(used.digest))];
-        let done_draft = AuditDraft { fields, values: None, ..audit_draft(audit::Action::ProposalDone, used.id) };
-        let signers = ChangeSigners { by: Some(used.author), approved_by: used.decided_by };
-        return Ok(CommandAdmission { approval: Some(used), drafts: vec![done_draft], signers });
+        let fields = vec![format!("blake3:{}", hex::encode(approval.digest))];
+        let done_draft = AuditDraft { fields, values: None, ..audit_draft(audit::Action::ProposalDone, approval.id) };
+        let signers = ChangeSigners { by: Some(approval.author), approved_by: approval.decided_by };
+        return Ok(CommandAdmission { approval: Some(approval), drafts: vec![done_draft], signers });
     }
     let outcome = match existing {
         Some(waiting) => ControlOutcome::Proposed(Box::new(waiting)),

@@ -149,12 +149,12 @@ pub(super) fn corrected_copies(
         for (field, old) in source.current_fields().filter(|(field, old)| declared_category(new, field) != *old) {
             // Either table may have renamed the field since, and the copy may have retired it.
             let is_same = |other: &Field| {
-                source.names(field).any(|name| categories.names(other).any(|copy_value| copy_value == name))
+                source.names(field).any(|name| categories.names(other).any(|copy_label| copy_label == name))
             };
             let owns_name = |other: &Field| copy.field(&other.name).is_none_or(|current| current.id == other.id);
             for (other, _) in categories
                 .all_fields()
-                .filter(|(other, copy_value)| *copy_value == old && is_same(other) && owns_name(other))
+                .filter(|(other, copy_label)| *copy_label == old && is_same(other) && owns_name(other))
             {
                 entry.fields.insert(other.name.clone(), declared_category(new, field).to_owned());
             }

@@ -67,9 +67,9 @@ pub(super) fn start(
         ..TableDetails::default()
     };
     put_details(control, view, tenant, table.id, details);
-    let origin = TableProvenance { table: from, point_in_time_ms: now_ms, is_restored: false };
-    lineage::put(control, view, (tenant, table.id), origin);
-    relabel::on_table_derived(control, view, tenant, &table, origin);
+    let provenance = TableProvenance { table: from, point_in_time_ms: now_ms, is_restored: false };
+    lineage::put(control, view, (tenant, table.id), provenance);
+    relabel::on_table_derived(control, view, tenant, &table, provenance);
     ControlOutcome::Table(table)
 }
 

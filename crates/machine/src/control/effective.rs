@@ -25,11 +25,11 @@ impl ControlState {
                 grants.push(grant);
             }
         }
-        let losses: u32 = self.access.for_user(user).map(|access| access.interruption_count(now_ms)).sum();
+        let interruption_count: u32 = self.access.for_user(user).map(|access| access.interruption_count(now_ms)).sum();
         let is_factor_required = self.is_strict(stored.tenant) && self.profile_ref(user).service_account.is_none();
         let mut effective = Arc::clone(stored);
-        if losses > 0 || is_factor_required || grants != stored.grants {
-            let epoch = stored.epoch + losses;
+        if interruption_count > 0 || is_factor_required || grants != stored.grants {
+            let epoch = stored.epoch + interruption_count;
             effective = Arc::new(Account { grants, epoch, is_factor_required, ..Account::clone(stored) });
         }
         // Passwords of the first release, which applications may use, do not expire until their account is changed.

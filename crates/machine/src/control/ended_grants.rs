@@ -82,7 +82,7 @@ pub(super) fn purge(
     }
     for access in &purged {
         access::delete(control, view, access);
-        fold_losses_into_epoch(control, view, access.user, access.interruption_count(now_ms));
+        add_interruptions_to_epoch(control, view, access.user, access.interruption_count(now_ms));
     }
     let ids: Vec<u64> = purged.iter().map(|access| access.id).collect();
     draft.values = Some((Some(serde_json::json!({ "accesses": ids }).to_string()), None));
@@ -91,9 +91,9 @@ pub(super) fn purge(
 
 /// Adds the interruptions of a purged grant, each of which revoked sessions, to the account's stored epoch. The
 /// effective epoch stays the same, so no session ends and no ended session works again.
-fn fold_losses_into_epoch(control: &mut ControlState, view: &mut StateView, id: UserId, losses: u32) {
-    let Some(account) = control.users.get(&id).filter(|_| losses > 0).cloned() else { return };
-    user::put(control, view, Account { epoch: account.epoch + losses, ..Account::clone(&account) });
+fn add_interruptions_to_epoch(control: &mut ControlState, view: &mut StateView, id: UserId, interruption_count: u32) {
+    let Some(account) = control.users.get(&id).filter(|_| interruption_count > 0).cloned() else { return };
+    user::put(control, view, Account { epoch: account.epoch + interruption_count, ..Account::clone(&account) });
     // Otherwise a concurrent change that only raises the epoch, to end sessions, would pass as done.
     if let Some(profile) = control.profiles.get(&id).cloned() {
         user::put_profile(control, view, id, Profile { version: profile.version + 1, ..Profile::clone(&profile) });

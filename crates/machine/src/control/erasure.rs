@@ -74,8 +74,8 @@ impl Erasure {
     /// Returns the row in which the control plane keeps the erasure.
     pub fn to_row(&self, id: u64) -> (Vec<u8>, Vec<u8>) {
         let row = match (&self.recordings, &self.follow_up) {
-            (search_result, Some(follow_up)) => {
-                encode(&(id, self, search_result.clone().unwrap_or_default(), search_result.is_some(), follow_up))
+            (recordings, Some(follow_up)) => {
+                encode(&(id, self, recordings.clone().unwrap_or_default(), recordings.is_some(), follow_up))
             }
             (Some(recordings), None) => encode(&(id, self, recordings)),
             (None, None) => encode(&(id, self)),

@@ -9,7 +9,7 @@ const SLOTS_MAX: usize = 16;
 
 impl TableDetails {
     /// Changes the type or merge rule of the field at index `position`. The error says why that is impossible and what to do.
-    pub(super) fn evolve(
+    pub(super) fn change_field_type(
         &mut self,
         table: &mut Table,
         position: usize,
@@ -33,12 +33,12 @@ impl TableDetails {
                 kind.name()
             ));
         }
-        let evolved = self.evolved.entry(field.id).or_insert_with(|| FieldHistory::new(field));
-        let keeps_slot = (merge, evolved.current_slot().merge) == (MergeRule::Lww, MergeRule::Lww);
-        if !keeps_slot && evolved.slots.len() >= SLOTS_MAX {
+        let history = self.evolved.entry(field.id).or_insert_with(|| FieldHistory::new(field));
+        let keeps_slot = (merge, history.current_slot().merge) == (MergeRule::Lww, MergeRule::Lww);
+        if !keeps_slot && history.slots.len() >= SLOTS_MAX {
             return Err(format!("'{}' has changed too often: add another field and copy the values", field.name));
         }
-        evolved.change(next_id, kind, merge);
+        history.change(next_id, kind, merge);
         field.kind = kind;
         field.merge = merge;
         let id = field.id;

@@ -97,12 +97,12 @@ impl ControlState {
     }
 
     /// Returns the files of a tenant whose loss was accepted.
-    pub fn abandoned_files(&self, tenant: TenantId) -> impl Iterator<Item = [u8; 16]> {
+    pub fn accepted_lost_files(&self, tenant: TenantId) -> impl Iterator<Item = [u8; 16]> {
         self.lost_files.get(&tenant).into_iter().flat_map(|files| files.iter().copied())
     }
 
     /// Returns whether somebody has accepted the loss of a recording's file.
-    pub fn is_file_abandoned(&self, tenant: TenantId, file: [u8; 16]) -> bool {
+    pub fn is_file_loss_accepted(&self, tenant: TenantId, file: [u8; 16]) -> bool {
         self.lost_files.get(&tenant).is_some_and(|files| files.contains(&file))
     }
 }

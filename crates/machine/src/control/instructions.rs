@@ -59,7 +59,7 @@ impl ControlState {
 
     /// Returns two flags: whether a tenant's agreement lets the platform's staff see its events, and whether it lets
     /// them see all of its values.
-    pub fn instructs_security(&self, tenant: TenantId, now_ms: u64) -> (bool, bool) {
+    pub fn security_purpose_access(&self, tenant: TenantId, now_ms: u64) -> (bool, bool) {
         if !self.needs_instructions(tenant) {
             return (true, true);
         }

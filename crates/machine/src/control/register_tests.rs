@@ -31,7 +31,7 @@ const NOW_MS: u64 = 1_000;
 /// A cluster with the platform's administrator pia. Its tenant `acme` has the administrators ada and bea, and the table
 /// `calls` with the fields `number` and `card`.
 struct AcmeFixture {
-    plane: ControlFixture,
+    control_fixture: ControlFixture,
     feature_version: FeatureVersion,
 }
 
@@ -79,7 +79,7 @@ fn assert_invalid(outcome: ControlOutcome, reason: &str) {
 
 impl AcmeFixture {
     fn new(feature_version: FeatureVersion) -> Self {
-        let mut acme = Self { plane: ControlFixture::new(), feature_version };
+        let mut acme = Self { control_fixture: ControlFixture::new(), feature_version };
         acme.run(create_tenant("acme", system_draft()));
         acme.create_user("pia", TenantId::PLATFORM, Role::PlatformAdmin);
         acme.create_user("ada", ACME, Role::TenantAdmin);
@@ -96,11 +96,11 @@ impl AcmeFixture {
     }
 
     fn control(&self) -> Arc<ControlState> {
-        self.plane.machine.control()
+        self.control_fixture.machine.control()
     }
 
     fn run(&mut self, command: ControlCommand) -> ControlOutcome {
-        self.plane.run(self.feature_version, NOW_MS, &command)
+        self.control_fixture.run(self.feature_version, NOW_MS, &command)
     }
 
     fn try_change(&mut self, changes: Vec<RegisterChange>) -> ControlOutcome {
@@ -135,7 +135,7 @@ impl AcmeFixture {
 
     /// Returns the number of rows of registers and of the probes' tenant.
     fn row_count(&self) -> usize {
-        let state_store = self.plane.machine.read_store();
+        let state_store = self.control_fixture.machine.read_store();
         let rows = state_store.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
         rows.iter().filter(|(key, _)| b"Ri".contains(&key[0])).count()
     }
@@ -155,7 +155,7 @@ fn registers_and_probe_tenant_survive_reload() {
     let before = acme.entries();
     let facts = |entry: &RegisterEntry| (entry.evidence.len(), entry.acknowledged.len(), entry.closed_ms);
     assert_eq!(before.iter().map(facts).collect::<Vec<_>>(), [(1, 0, None), (0, 1, Some(NOW_MS))]);
-    acme.plane.machine.reload().unwrap();
+    acme.control_fixture.machine.reload().unwrap();
     assert_eq!(acme.entries(), before);
     let control = acme.control();
     assert_eq!(control.probe_tenant, Some(control.tenant(PROBE_TENANT).unwrap().id));
@@ -175,7 +175,7 @@ fn register_changes_are_atomic() {
 fn full_register_accepts_updates_but_not_additions() {
     let acme = AcmeFixture::new(FeatureVersion::NEWEST);
     let mut control = ControlState::clone(&acme.control());
-    let mut view = StateView::new(acme.plane.machine.read_store());
+    let mut view = StateView::new(acme.control_fixture.machine.read_store());
     for number in 1..ENTRIES_MAX {
         let content = content(kind::DEVICE, &number.to_string(), &[]);
         control.insert_entry(ACME, RegisterEntry { content, ..RegisterEntry::default() });
@@ -191,7 +191,7 @@ fn full_register_accepts_updates_but_not_additions() {
 }
 
 #[test]
-fn evidence_is_deduplicated_sorted_and_capped() {
+fn register_evidence_is_deduplicated_sorted_and_capped() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     let last = EVIDENCE_PER_TOPIC_MAX as u64 + 2;
     acme.store(vec![put(kind::DEVICE, "d", &[]), attest("encryption", 0)]);
@@ -215,7 +215,7 @@ fn tenant_erasure_deletes_register() {
 }
 
 #[test]
-fn restore_preserves_later_restrictions_and_safeguards() {
+fn cluster_restore_preserves_later_restrictions_and_safeguards() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     let mut restored = ControlState::clone(&acme.control());
     let calls = acme.calls_table();
@@ -226,7 +226,7 @@ fn restore_preserves_later_restrictions_and_safeguards() {
     acme.run(ControlCommand::Strict { tenant: ACME, change: StrictChange::Enable, draft: system_draft() });
 
     let latest = acme.control();
-    let mut view = StateView::new(acme.plane.machine.read_store());
+    let mut view = StateView::new(acme.control_fixture.machine.read_store());
     strict::carry_over(&mut restored, &mut view, &latest);
     register::carry_over(&mut restored, &mut view, &latest);
     assert_eq!(["k", "a/b", "l"].map(|key| restored.is_restricted(ACME, calls, key)), [true, true, false]);
@@ -262,7 +262,7 @@ fn retired_field_stays_hidden_from_auditors() {
     };
     assert!(matches!(acme.run(retire), ControlOutcome::Table(_)));
     assert_eq!(grants(&acme.control()), before);
-    assert_eq!(acme.control().instructs_security(ACME, NOW_MS), (true, false));
+    assert_eq!(acme.control().security_purpose_access(ACME, NOW_MS), (true, false));
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn tenant_approvers_cannot_decide_platform_retention_changes() {
 }
 
 #[test]
-fn copy_inherits_categories_only_from_source() {
+fn table_copy_inherits_categories_only_from_source() {
     let inherited = |source: &[(&str, &str)]| {
         let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
         acme.store(vec![put(kind::CATEGORIES, "copy", &[("*", "stale")])]);
@@ -301,7 +301,7 @@ fn copy_inherits_categories_only_from_source() {
             acme.store(vec![put(kind::CATEGORIES, "calls", source)]);
         }
         acme.copy_calls_table();
-        acme.plane.machine.reload().unwrap();
+        acme.control_fixture.machine.reload().unwrap();
         ["number", "card"].map(|field| category(&acme.control(), "copy", field))
     };
     assert_eq!(inherited(&[("*", "traffic"), ("card", "payment")]), ["traffic", "payment"]);
@@ -327,7 +327,7 @@ fn restored_table_inherits_categories_of_known_fields() {
 }
 
 #[test]
-fn refusal_names_missing_categories() {
+fn read_refusal_distinguishes_unclassified_from_forbidden_category() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     acme.create_user("rea", ACME, Role::Reader);
     acme.store(vec![agreement(), put(kind::APPLICATION, "rea", &[("purpose", "security")])]);

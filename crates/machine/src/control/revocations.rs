@@ -47,7 +47,7 @@ fn remaining_grants(grant: &Grant, newest: &Account, latest: &ControlState) -> V
     let granted = latest
         .access
         .for_user(newest.id)
-        .filter(|access| matches!(access.stage, WorkflowStage::Granted(_)) && latest.has_had_grants());
+        .filter(|access| matches!(access.stage, WorkflowStage::Granted(_)) && latest.was_grants_safeguard_enabled());
     let is_replaced = granted
         .flat_map(|access| latest.access.signed_roles(access))
         .any(|role| role.effective_grant().includes(grant));

@@ -36,7 +36,7 @@ pub(super) fn apply_change(
     match change {
         RotationChange::Start { destroys } => {
             let id = control.rotations.last_key_value().map_or(1, |(id, _)| id + 1);
-            let erasures = if destroys { control.erasures_with_keys() } else { BTreeSet::new() };
+            let erasures = if destroys { control.erasures_awaiting_key_destruction() } else { BTreeSet::new() };
             put(control, view, id, StoreKeyRotation { at_ms: now_ms, destroys, erasures, nodes: BTreeMap::new() });
             ControlOutcome::Rotation(id)
         }
@@ -140,7 +140,7 @@ impl ControlState {
     }
 
     /// Returns the erasures that have ended, and whose keys no rotation destroys yet.
-    pub fn erasures_with_keys(&self) -> BTreeSet<u64> {
+    pub fn erasures_awaiting_key_destruction(&self) -> BTreeSet<u64> {
         let covered: BTreeSet<&u64> = self.rotations.values().flat_map(|rotation| &rotation.erasures).collect();
         let ended = self.erasures.iter().filter(|(id, erasure)| erasure.ended_ms.is_some() && !covered.contains(id));
         ended.map(|(id, _)| *id).collect()
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_destruction_with_late_node_needs_repeat() {
+    fn key_destruction_is_repeated_if_node_reported_late() {
         let rotation = |erasures: &[u64], times_ms: [u64; 2]| {
             let report = |at_ms| KeyReplacement { at_ms, key: None, destroyed: vec!["key".into()] };
             let nodes = (1..).map(NodeId::new).zip(times_ms.map(report)).collect();

@@ -60,7 +60,7 @@ pub(super) fn apply_change(
     change: SecretChange,
     (feature_version, now_ms): (FeatureVersion, u64),
 ) -> ControlOutcome {
-    if feature_version < since::SIGNATURES && matches!(change, SecretChange::ReplaceSignatures(_)) {
+    if feature_version < since::AUTHORITY_SIGNATURES && matches!(change, SecretChange::ReplaceSignatures(_)) {
         return ControlOutcome::Invalid("this requires all nodes of the cluster to be upgraded".into());
     }
     let mut secrets = ClusterSecrets::clone(&control.secrets);

@@ -45,11 +45,12 @@ impl ControlState {
             is_approved && role.grant.role.is_administrator() && !role.grant.omits(Action::UserManage)
         };
         account.grants.iter().any(|grant| grant.role.is_administrator())
-            || self.has_had_grants() && self.rights_context(account, now_ms).roles().iter().any(is_granted)
+            || self.was_grants_safeguard_enabled()
+                && self.rights_context(account, now_ms).roles().iter().any(is_granted)
     }
 
     /// Returns whether the safeguard `grants` is or was on.
-    pub fn has_had_grants(&self) -> bool {
+    pub fn was_grants_safeguard_enabled(&self) -> bool {
         self.register(TenantId::PLATFORM).get(kind::SAFEGUARD, safeguard::GRANTS).is_some()
     }
 

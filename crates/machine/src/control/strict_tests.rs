@@ -23,7 +23,7 @@ const ACME: TenantId = TenantId::new(1);
 
 /// A cluster with the platform's administrator pia. Its tenant `acme` has the administrator ada and the reader mia.
 struct StrictFixture {
-    plane: ControlFixture,
+    control_fixture: ControlFixture,
     feature_version: FeatureVersion,
     now_ms: u64,
 }
@@ -58,7 +58,7 @@ fn assert_done(outcome: ControlOutcome) {
 
 impl StrictFixture {
     fn new(feature_version: FeatureVersion) -> Self {
-        let mut fixture = Self { plane: ControlFixture::new(), feature_version, now_ms: 1_000 };
+        let mut fixture = Self { control_fixture: ControlFixture::new(), feature_version, now_ms: 1_000 };
         let name = "acme".to_owned();
         let allowed_regions = vec![RegionId::new(1)];
         fixture.run(ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: system_draft() });
@@ -77,7 +77,7 @@ impl StrictFixture {
     }
 
     fn control(&self) -> Arc<ControlState> {
-        self.plane.machine.control()
+        self.control_fixture.machine.control()
     }
 
     fn user(&self, login: &str) -> Account {
@@ -85,7 +85,7 @@ impl StrictFixture {
     }
 
     fn run(&mut self, command: ControlCommand) -> ControlOutcome {
-        self.plane.run(self.feature_version, self.now_ms, &command)
+        self.control_fixture.run(self.feature_version, self.now_ms, &command)
     }
 
     fn create(&mut self, draft: AuditDraft, account: Account) -> ControlOutcome {
@@ -154,7 +154,7 @@ impl StrictFixture {
     }
 
     fn audit_events(&self) -> Vec<AuditEvent> {
-        let state_store = self.plane.machine.read_store();
+        let state_store = self.control_fixture.machine.read_store();
         let rows = state_store.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
         rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).unwrap()).collect()
     }
@@ -170,7 +170,7 @@ impl StrictFixture {
 
     /// Returns a cluster as `init --safe` makes it, with the tenant `bolt`, its table and its administrator ann.
     fn with_safe_init(feature_version: FeatureVersion) -> (Self, TenantId) {
-        let mut fixture = Self { plane: ControlFixture::new(), feature_version, now_ms: 1_000 };
+        let mut fixture = Self { control_fixture: ControlFixture::new(), feature_version, now_ms: 1_000 };
         let tenant = TenantId::PLATFORM;
         assert_done(fixture.run(ControlCommand::Strict {
             tenant,
@@ -202,7 +202,7 @@ impl StrictFixture {
 }
 
 #[test]
-fn third_approver_needs_approval_but_second_does_not() {
+fn strict_mode_requires_approval_only_from_third_approver_on() {
     let mut fixture = StrictFixture::new_strict();
     assert_eq!(fixture.audit_lines().last().unwrap(), "access.setup acme [approver]");
     assert_eq!(expect_proposal(fixture.create(draft_by("ada"), person("cleo", ACME, &[Role::TenantAdmin]))), 1);
@@ -210,7 +210,7 @@ fn third_approver_needs_approval_but_second_does_not() {
 }
 
 #[test]
-fn second_admin_counts_as_setup_until_writers_exist() {
+fn second_admin_is_audited_as_setup_until_writers_exist() {
     let appoint_both = |feature_version, has_writer: bool| {
         let (mut fixture, bolt) = StrictFixture::with_safe_init(feature_version);
         if has_writer {
@@ -265,7 +265,7 @@ fn disabling_approver_voids_approval() {
 }
 
 #[test]
-fn delegation_expires() {
+fn strict_mode_delegation_to_platform_expires() {
     let mut fixture = StrictFixture::new_strict();
     let delegate = StrictChange::Delegate(DelegationScope::Values, 2);
     assert_eq!(expect_proposal(fixture.change_strict_mode("ada", ACME, delegate)), 1);
@@ -280,7 +280,7 @@ fn delegation_expires() {
 
 // Invariant (access): The platform cannot end the strict mode of a tenant that is set up.
 #[test]
-fn set_up_tenant_stays_strict_without_cluster_switch() {
+fn tenant_with_two_approvers_stays_strict_after_cluster_disables() {
     for is_set_up in [true, false] {
         let mut fixture = StrictFixture::new(FeatureVersion::NEWEST);
         assert_done(fixture.change_strict_mode("pia", TenantId::PLATFORM, StrictChange::Enable));
@@ -306,11 +306,11 @@ fn strict_mode_and_proposals_survive_reload() {
     let mut fixture = StrictFixture::new_strict();
     assert_eq!(expect_proposal(fixture.reset_password("ada", "mia")), 1);
     assert_done(fixture.approve("bea", 1));
-    fixture.plane.machine.reload().unwrap();
+    fixture.control_fixture.machine.reload().unwrap();
     let expected = StrictMode { is_enabled: true, is_set_up: true, ..StrictMode::default() };
     assert_eq!(fixture.control().strict_mode(ACME), expected);
     assert_done(fixture.reset_password("ada", "mia"));
-    fixture.plane.machine.reload().unwrap();
+    fixture.control_fixture.machine.reload().unwrap();
     assert_eq!(fixture.control().proposals[&1].stage, ProposalStage::Done);
     assert_eq!(expect_proposal(fixture.reset_password("ada", "mia")), 2);
 }
@@ -333,7 +333,7 @@ fn signed_roles_and_exposed_secrets_survive_reload() {
     let billing = account.id;
     assert_done(fixture.run(ControlCommand::UpsertUser { account, profile, draft: system_draft() }));
 
-    fixture.plane.machine.reload().unwrap();
+    fixture.control_fixture.machine.reload().unwrap();
     assert_eq!(fixture.grants("bob"), [Grant::unrestricted(Role::Reader)]);
     assert!(fixture.control().is_exposed(billing, secret) && !fixture.control().is_orphaned(billing));
 }
@@ -351,7 +351,7 @@ fn old_feature_version_writes_no_strict_mode_rows() {
         (old.join_then_widen_group(), new.join_then_widen_group()),
         (vec![Grant::unrestricted(Role::Agent)], vec![Grant::unrestricted(Role::Reader)])
     );
-    let state_store = old.plane.machine.read_store();
+    let state_store = old.control_fixture.machine.read_store();
     let rows = state_store.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
     assert!(rows.iter().all(|(key, _)| !b"bhmvy".contains(&key[0])));
 }

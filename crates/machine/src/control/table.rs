@@ -134,7 +134,7 @@ pub(super) fn restore(
     let is_restorable = |table: &Table| control.is_restorable(DiscardedData::Table(tenant, table.id), now_ms);
     let candidates = control.dropped_tables(tenant).filter(|(table, _)| table.name == name && is_restorable(table));
     let last = candidates
-        .filter(|(_, time_ms)| dropped_ms.is_none_or(|wanted_ms| wanted_ms == *time_ms))
+        .filter(|(_, time_ms)| dropped_ms.is_none_or(|requested_ms| requested_ms == *time_ms))
         .max_by_key(|(_, time_ms)| *time_ms);
     let Some((table, _)) = last else { return ControlOutcome::Missing };
     if is_name_taken(control, existing, name) {
@@ -387,7 +387,7 @@ impl TableDetails {
             }
             TableChange::ChangeField(name, kind, merge) => {
                 let field_index = position(table, &name)?;
-                self.evolve(table, field_index, kind, merge)?;
+                self.change_field_type(table, field_index, kind, merge)?;
             }
             TableChange::SetStrong(is_strong) => self.is_strong = is_strong,
             TableChange::SetHistory(days) => self.history_days = days,
@@ -422,9 +422,10 @@ impl TableDetails {
         };
         let columns: Result<Vec<Column>, String> = names.iter().map(column).collect();
         let columns = columns.map_err(|reason| format!("an index: {reason}"))?;
-        let is_repeated = columns.iter().enumerate().any(|(position, candidate_column)| {
-            columns[..position].iter().any(|other| candidate_column.eq_ignore_direction(*other))
-        });
+        let is_repeated = columns
+            .iter()
+            .enumerate()
+            .any(|(position, current)| columns[..position].iter().any(|other| current.eq_ignore_direction(*other)));
         if columns.is_empty() || columns.len() > INDEX_FIELDS_MAX || is_repeated {
             return Err(format!("an index has 1 to {INDEX_FIELDS_MAX} different fields"));
         }

@@ -111,7 +111,7 @@ pub fn start(
     view.put(keys::DATA, b"E", encode(&FeatureVersion::NEWEST));
     view.put(keys::META, keys::META_FEATURE_VERSION, encode(&FeatureVersion::NEWEST));
     abandon_copies(&mut control, &mut view);
-    carry_holds(&mut control, &mut view, latest);
+    carry_over_holds(&mut control, &mut view, latest);
     strict::carry_over(&mut control, &mut view, latest);
     super::revocations::carry_over(&mut control, &mut view, latest);
     super::secrets::carry_over(&control, &mut view, latest);
@@ -119,7 +119,7 @@ pub fn start(
     super::dialect::carry_over(&mut view, latest);
     super::register::carry_over(&mut control, &mut view, latest);
     super::relabel::carry_over(&mut control, &mut view, latest, params.now_ms);
-    carry_erasures(&mut control, &mut view, cluster, params);
+    carry_over_erasures(&mut control, &mut view, cluster, params);
     if control.topology.is_adopted() || latest.topology.is_adopted() {
         let advice = "correct that in cluster.toml; `holdfast backups describe` prints the nodes of the restore point";
         reseed_topology(&mut control, &mut view, cluster, params)
@@ -187,7 +187,7 @@ fn abandon_copies(control: &mut ControlState, view: &mut StateView) {
 }
 
 /// Adds the holds that were placed later. Those that were released later stay, unless their tenant was destroyed since.
-fn carry_holds(control: &mut ControlState, view: &mut StateView, latest: &ControlState) {
+fn carry_over_holds(control: &mut ControlState, view: &mut StateView, latest: &ControlState) {
     let is_destroyed = |tenant| latest.is_destroyed(DiscardedData::Tenant(tenant));
     let placed = latest.retention.holds.iter().filter(|(tenant, _)| control.tenants.contains_key(tenant));
     let placed = placed.map(|(tenant, reason)| RetentionChange::Hold(*tenant, Some(reason.clone())));
@@ -212,7 +212,12 @@ fn carry_holds(control: &mut ControlState, view: &mut StateView, latest: &Contro
 }
 
 /// Replaces the erasures by those of the last backup, and restarts those whose data the restore may have brought back.
-fn carry_erasures(control: &mut ControlState, view: &mut StateView, cluster: &Cluster, params: &TimelineParams<'_>) {
+fn carry_over_erasures(
+    control: &mut ControlState,
+    view: &mut StateView,
+    cluster: &Cluster,
+    params: &TimelineParams<'_>,
+) {
     let latest = params.latest;
     let (region, full_ms) = params.backups;
     let regions: Vec<RegionId> = cluster.regions.iter().map(|region| region.id).collect();
@@ -233,7 +238,7 @@ fn carry_erasures(control: &mut ControlState, view: &mut StateView, cluster: &Cl
         let is_later = carried.ended_ms.zip(params.restore.at_ms).is_some_and(|(ended_ms, at_ms)| ended_ms >= at_ms);
         let has_moved = latest.topology.residences.contains_key(&carried.tenant);
         let is_data_restored = (carried.is_in_backups(region, full_ms) || is_later && has_moved)
-            && !params.defect.has(defects::ERASED_RETURNS);
+            && !params.defect.has(defects::ERASURE_NOT_RESTARTED);
         // Store it as ended if there is nothing to erase: the tenant did not exist yet, or the erasure had ended and
         // the backups lack its data. It stays known for later restores.
         if !control.tenants.contains_key(&carried.tenant) || carried.ended_ms.is_some() && !is_data_restored {

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn each_unmet_condition_gives_its_own_reason() {
+    fn transfer_refusal_names_each_unmet_condition() {
         let cases = [
             ("", "", "traffic", 2_000, "evidence of its security"),
             ("", "", "traffic", 3_000, "has expired"),
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn recipients_are_isolated_between_tenants() {
+    fn transfer_to_other_tenants_recipient_is_refused() {
         let mut control = ControlState::default();
         control.insert_entry(TenantId::new(8), entry(kind::RECIPIENT, "r", "country=DE"));
         assert!(refusal(&control, "traffic", NOW_MS).unwrap().contains("is not registered"));

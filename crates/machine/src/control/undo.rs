@@ -34,8 +34,8 @@ pub(super) fn record_batch(
     is_erasure: bool,
 ) -> io::Result<()> {
     // A restore builds a new topology, but starts from the one that matches the tenants' regions at its point in time.
-    let is_undone = |key: &[u8]| crate::kinds::is_rolled_back(key) || key == super::topology::ROW_KEY;
-    let objects = batch.writes().filter(|(keyspace, key, _)| *keyspace == keys::DATA && is_undone(key));
+    let needs_undo_row = |key: &[u8]| crate::kinds::is_rolled_back(key) || key == super::topology::ROW_KEY;
+    let objects = batch.writes().filter(|(keyspace, key, _)| *keyspace == keys::DATA && needs_undo_row(key));
     let objects: BTreeSet<Vec<u8>> = objects.map(|(_, key, _)| key.to_vec()).collect();
     if is_erasure {
         return dump::for_each_row(state_store, keys::CHANGE, Bound::Unbounded, Bound::Unbounded, |row, _| {

@@ -112,8 +112,8 @@ pub(super) fn upsert(
     }
     // The caller may not set the password's age or its history. A person who has left keeps no history.
     let existing = control.profile(id);
-    let earlier = if profile.has_left { Vec::new() } else { existing.password_history.clone() };
-    let profile = Profile { password_set_ms: existing.password_set_ms, password_history: earlier, ..profile };
+    let password_history = if profile.has_left { Vec::new() } else { existing.password_history.clone() };
+    let profile = Profile { password_set_ms: existing.password_set_ms, password_history, ..profile };
     put_profile(control, view, id, profile);
     ControlOutcome::User(id)
 }

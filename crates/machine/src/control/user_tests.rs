@@ -70,7 +70,7 @@ fn create_user(login: &str, roles: &[Role]) -> ControlCommand {
 }
 
 #[test]
-fn legacy_passwords_age_from_upgrade() {
+fn legacy_password_lifetime_starts_at_upgrade() {
     let mut fixture = ControlFixture::new();
     fixture.run(FeatureVersion::First, 1_000, &create_user("ann", &[Role::Auditor]));
     assert_eq!(fixture.password_expires_ms("ann"), None, "the first release has no profiles");
@@ -159,7 +159,7 @@ fn clerks_policy(owner: UserId) -> AccessPolicy {
 
 // Invariant (sessions): Sessions end with the grant.
 #[test]
-fn roles_and_sessions_end_with_grant() {
+fn roles_and_sessions_end_when_access_grant_ends() {
     let mut fixture = ControlFixture::new();
     fixture.run(FeatureVersion::NEWEST, 0, &create_user("olga", &[Role::Auditor]));
     fixture.run(FeatureVersion::NEWEST, 0, &create_user("ann", &[]));
@@ -304,7 +304,7 @@ fn purging_ended_grants_preserves_session_epoch() {
 }
 
 #[test]
-fn latest_admin_grant_is_retained_until_disabled() {
+fn latest_admin_grant_is_retained_until_account_is_disabled() {
     let mut fixture = ControlFixture::new();
     let request = set_up_clerks(&mut fixture, |group| group.roles[0].grant = Grant::unrestricted(Role::TenantAdmin));
     let olga = fixture.machine.control().user("olga").unwrap().id;
@@ -320,7 +320,7 @@ fn latest_admin_grant_is_retained_until_disabled() {
 }
 
 #[test]
-fn expired_requests_do_not_count_toward_limit() {
+fn expired_access_requests_do_not_count_toward_pending_limit() {
     let mut fixture = ControlFixture::new();
     let request = set_up_clerks(&mut fixture, |group| group.is_automatic = false);
     assert_eq!((0..20).filter_map(|_| fixture.submit(10, request(1_000))).count(), access::PENDING_REQUESTS_MAX);

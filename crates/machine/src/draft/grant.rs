@@ -27,7 +27,7 @@ mod tests {
     use identity::Role;
 
     #[test]
-    fn drafts_list_only_gained_and_lost_roles() {
+    fn role_change_audit_lists_only_gained_and_lost_roles() {
         let operation = AuditDraft { resource: Some("users/ann".into()), ..AuditDraft::new(audit::Action::UserCreate) };
         let audited = |before: Option<&Account>, after: &Account| {
             let drafts = role_change_drafts(before, after, &operation);

@@ -27,7 +27,8 @@ struct DeletionNote {
 
 pub(crate) fn deletion_note_key(partition: PartitionId, stamp: Stamp, op: &Op) -> Vec<u8> {
     let record_hash = blake3::hash(&encode(&(op.table, &op.key)));
-    [keys::deletion_notes(partition, stamp.origin, stamp.sequence).as_slice(), &record_hash.as_bytes()[..16]].concat()
+    [keys::deletion_notes_prefix(partition, stamp.origin, stamp.sequence).as_slice(), &record_hash.as_bytes()[..16]]
+        .concat()
 }
 
 impl Executor<'_> {
@@ -49,8 +50,8 @@ impl Executor<'_> {
 
     /// Purges the deletion notes and image notes of an origin's changes up to the sequence number `last`.
     pub(crate) fn purge_notes(&mut self, partition: PartitionId, origin: Origin, last: u64) -> io::Result<()> {
-        let from = keys::deletion_notes(partition, origin, 0);
-        let to = keys::deletion_notes(partition, origin, last + 1);
+        let from = keys::deletion_notes_prefix(partition, origin, 0);
+        let to = keys::deletion_notes_prefix(partition, origin, last + 1);
         // Deleting an empty range would still slow down scans of the indexes, which share the keyspace.
         if !self.view.scan(keys::AUXILIARY, Bound::Included(&from), Bound::Excluded(&to), 1)?.is_empty() {
             self.view.delete_range(keys::AUXILIARY, from, to);

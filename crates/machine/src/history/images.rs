@@ -131,7 +131,7 @@ impl PartitionReader {
 
     /// Returns a version with its stored size. A record that has not changed since history began is its own version.
     fn load_version(&self, tenant: TenantId, op: &Op, pointer: &VersionPointer) -> io::Result<Option<(Record, usize)>> {
-        let version = keys::version(&keys::versions(tenant, op.table, &op.key), pointer.start_hlc);
+        let version = keys::version(&keys::versions_prefix(tenant, op.table, &op.key), pointer.start_hlc);
         for (keyspace, key) in [(keys::HISTORY, version), (keys::DATA, keys::record(tenant, op.table, &op.key))] {
             let Some(row) = self.state_store.get(keyspace, &key)? else { continue };
             let record: Record = decode_row(&row)?;

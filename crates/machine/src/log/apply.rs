@@ -174,7 +174,7 @@ impl StateMachine for DataMachine {
     }
 
     fn last_change_index(&self) -> Option<u64> {
-        Some(self.last_change.load(SeqCst)).filter(|index| *index > 0)
+        Some(self.last_change_index.load(SeqCst)).filter(|index| *index > 0)
     }
 
     fn state_store(&self) -> Arc<dyn StateStore> {
@@ -184,7 +184,7 @@ impl StateMachine for DataMachine {
     fn reload(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         state.status = WorkingStateStatus::Stale;
-        self.last_change.store(0, SeqCst);
+        self.last_change_index.store(0, SeqCst);
         self.release_marks(u64::MAX);
         self.load_applied()?;
         drop(state);

@@ -142,7 +142,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn first_release_entry_encoding_is_stable() {
+    fn first_release_log_entry_encoding_is_stable() {
         // `wall_ms`, `nonce` and two commands, as the first release encoded them.
         let stored = [&[1, 0xe8, 0x07][..], &[7; 16], &[2, 1, b'a', 2, b'b', b'c']].concat();
         let entry = CommandEntry::decode(&stored).unwrap();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn compressed_effects_decode_and_reject_damage() {
+    fn effects_decoder_accepts_compressed_and_rejects_damaged_entries() {
         let effects = Effects { base_index: 0, wall_ms: 0, nonce: [0; 16], writes: vec![9; 1_024].into() };
         // The size, then one literal, its repetitions and six last literals.
         let block = [0, 4, 0, 0, 0x1f, 9, 1, 0, 255, 255, 255, 233, 0x60, 9, 9, 9, 9, 9, 9];
@@ -197,7 +197,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn compression_round_trips_and_never_grows(writes in proptest::collection::vec(0_u8..=255, 0..4_096), modulus in 1_u8..) {
+        fn effects_compression_round_trips_and_never_grows(writes in proptest::collection::vec(0_u8..=255, 0..4_096), modulus in 1_u8..) {
             let writes: Vec<u8> = writes.iter().map(|byte| byte % modulus).collect();
             let effects = Effects { base_index: 1, wall_ms: 2, nonce: [3; 16], writes: writes.into() };
             let bytes = effects.encode_compressed();
@@ -206,7 +206,7 @@ mod tests {
         }
 
         #[test]
-        fn entry_round_trips_with_feature_version(
+        fn log_entry_round_trips_with_feature_version(
             wall_ms: u64,
             nonce: [u8; 16],
             commands in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..20), 0..5),
@@ -218,7 +218,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
+        fn log_entry_decoding_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
             let _ = (CommandEntry::decode(&bytes), Effects::decode(&bytes));
             let _ = decompress(&[&[0, 4, 0, 0], &bytes[..]].concat());
         }

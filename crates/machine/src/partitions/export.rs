@@ -237,7 +237,7 @@ impl DataMachine {
 
     fn scan_into(&self, batch: &mut Batch, ranges: &mut VecDeque<RowRange>) -> io::Result<()> {
         // More is scanned than was written, so the scan overtakes the rows that are inserted ahead of it.
-        let end_bytes = 2 * batch.as_bytes().len() + self.sizes.chunk_bytes.max(SCAN_BYTES_MIN);
+        let end_bytes = 2 * batch.as_bytes().len() + self.chunk_sizes.chunk_bytes.max(SCAN_BYTES_MIN);
         while batch.as_bytes().len() < end_bytes
             && let Some((keyspace, from, to)) = ranges.pop_front()
         {

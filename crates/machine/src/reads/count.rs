@@ -50,7 +50,7 @@ impl PartitionReader {
         let (keyspace, first, end) = match range {
             None => (keys::DATA, keys::record(tenant, table, ""), keys::table_end(tenant, table)),
             Some(range) => {
-                let start = keys::index_entries(tenant, table, range.index);
+                let start = keys::index_prefix(tenant, table, range.index);
                 let end = match &range.to {
                     Some(to) => [&start[..], to].concat(),
                     None => prefix_end(start.clone()).unwrap_or_default(),
@@ -120,14 +120,14 @@ impl PartitionReader {
             return Ok(Some(count));
         }
         // The order does not matter, so hidden columns need no sorting.
-        let merge = SpanMerger::open(&view, (tenant, table), search.plan.spans(), None, false)?;
-        for entry in merge.entries(&view, BATCH_ROWS) {
+        let merger = SpanMerger::open(&view, (tenant, table), search.plan.spans(), None, false)?;
+        for entry in merger.entries(&view, BATCH_ROWS) {
             let entry = entry?;
             let key = entry_record_key(&entry.0, &entry.1).unwrap_or_default();
             count += u64::from(self.record(tenant, table, key)?.is_some_and(|(record, _)| {
                 search.matches(key, &record)
                     && mask::is_visible(fields, &record)
-                    && merge.is_first_entry(&entry, &record)
+                    && merger.is_first_entry(&entry, &record)
             }));
             if !may_continue() {
                 return Ok(None);

@@ -53,8 +53,8 @@ impl PartitionReader {
         may_continue: impl Fn() -> bool,
     ) -> io::Result<(Vec<DuplicateGroup>, Option<Vec<u8>>)> {
         let view = self.view();
-        let evolved = load_table_state(&view, tenant, table)?.evolved;
-        let prefix = keys::index_entries(tenant, table, index.id);
+        let field_histories = load_table_state(&view, tenant, table)?.evolved;
+        let prefix = keys::index_prefix(tenant, table, index.id);
         let end = prefix_end(prefix.clone()).unwrap_or_default();
         let mut from = [&prefix, after].concat();
         let mut groups = Vec::new();
@@ -65,7 +65,7 @@ impl PartitionReader {
             }
             let EqualRun { keys, next } = next_run(&view, &from, &end)?;
             let has_more = keys.len() > DUPLICATE_KEYS_MAX;
-            for (values, mut keys) in group_by_values(&view, (tenant, table), index, &evolved, keys)? {
+            for (values, mut keys) in group_by_values(&view, (tenant, table), index, &field_histories, keys)? {
                 keys.truncate(DUPLICATE_KEYS_MAX);
                 size_bytes += values.iter().map(Value::size_bytes).chain(keys.iter().map(String::len)).sum::<usize>();
                 groups.push(DuplicateGroup { values, keys, has_more });
@@ -112,14 +112,14 @@ fn group_by_values(
     view: &StateView,
     (tenant, table): (TenantId, TableId),
     index: &Index,
-    evolved: &FieldHistories,
+    field_histories: &FieldHistories,
     keys: Vec<String>,
 ) -> io::Result<Vec<ValueGroup>> {
     let mut groups: BTreeMap<Vec<u8>, ValueGroup> = BTreeMap::new();
     for key in keys {
         let Some(row) = view.get(keys::DATA, &keys::record(tenant, table, &key))? else { continue };
         let record: Record = decode_row(&row)?;
-        let record = resolve_record(&record, evolved);
+        let record = resolve_record(&record, field_histories);
         let values = index.values(&record);
         if values.contains(&Value::Null) {
             continue;

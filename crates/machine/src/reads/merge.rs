@@ -35,7 +35,7 @@ pub(crate) struct SpanMerger {
     /// The indexes of the spans, by id, without the columns from the first hidden one on.
     indexes: BTreeMap<u16, Index>,
     /// The field histories with which the index entries were built.
-    evolved: FieldHistories,
+    field_histories: FieldHistories,
     spans: Vec<SpanScan>,
     backwards: bool,
     /// The entry after which the list begins.
@@ -89,7 +89,7 @@ impl SpanMerger {
                 .iter()
                 .find(|state| state.index.id == span.index && state.phase == IndexPhase::Ready);
             let index = &state.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, NO_INDEX_MESSAGE))?.index;
-            let prefix = keys::index_entries(tenant, table, index.id);
+            let prefix = keys::index_prefix(tenant, table, index.id);
             let visible_count = mask::first_hidden(fields, index);
             indexes.entry(index.id).or_insert_with(|| {
                 let fields = index.fields[..visible_count.unwrap_or(index.fields.len())].to_vec();
@@ -110,9 +110,9 @@ impl SpanMerger {
                 }),
             });
         }
-        let evolved = table_state.evolved;
+        let field_histories = table_state.evolved;
         let tie_budget = Cell::new(TIES_MAX);
-        Ok(Self { tenant, table, indexes, evolved, spans: scans, backwards, after: None, tie_budget })
+        Ok(Self { tenant, table, indexes, field_histories, spans: scans, backwards, after: None, tie_budget })
     }
 
     /// Lets the list begin after an entry.
@@ -169,7 +169,7 @@ impl SpanMerger {
             return true;
         }
         let key = entry_record_key(bytes, offset).unwrap_or_default();
-        let record = resolve_record(record, &self.evolved);
+        let record = resolve_record(record, &self.field_histories);
         self.indexes.values().all(|index| {
             let rows = record_entries(self.tenant, self.table, index, key, &record);
             self.spans.iter().filter(|scan| scan.index == index.id).all(|scan| {

@@ -164,7 +164,7 @@ impl PageQuery<'_> {
         let states = crate::state::table_state::load_table_state(view, self.tenant, self.table)?.indexes;
         let state = states.iter().find(|state| state.index.id == range.index && state.phase == IndexPhase::Ready);
         let state = state.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, NO_INDEX_MESSAGE))?;
-        let start = keys::index_entries(self.tenant, self.table, range.index);
+        let start = keys::index_prefix(self.tenant, self.table, range.index);
         let key = |rest: &[u8]| [&start, rest].concat();
         let first = key(&range.from);
         let after = range.after.as_deref().map(key);

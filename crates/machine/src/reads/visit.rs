@@ -96,7 +96,7 @@ impl PartitionReader {
         range: &IndexRange,
         mut visitor: impl FnMut(&str, &[u8]) -> ControlFlow<()>,
     ) -> io::Result<Option<Vec<u8>>> {
-        let start = keys::index_entries(tenant, table, range.index);
+        let start = keys::index_prefix(tenant, table, range.index);
         let limit = range.limit as usize;
         let key = |rest: &[u8]| [&start, rest].concat();
         let first = range.after.as_deref().map_or_else(|| key(&range.from), |after| [key(after), vec![0]].concat());
@@ -155,7 +155,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn midpoint_lies_between_bounds(first in vec(0..3_u8, 0..12), last in vec(0..3_u8, 0..12)) {
+        fn key_midpoint_lies_between_bounds(first in vec(0..3_u8, 0..12), last in vec(0..3_u8, 0..12)) {
             prop_assume!(first != last);
             let (first, last) = if first < last { (first, last) } else { (last, first) };
             let middle = midpoint(&first, &last);

@@ -206,17 +206,9 @@ fn add_value(
         let change = OperationChange::Upsert { set: Vec::new(), increment: Vec::new() };
         let resource = format!("{}/records/{key}", command.draft.resource.as_deref().unwrap_or_default());
         let condition = WriteCondition::Always;
-        let names = BTreeMap::new();
+        let field_names = BTreeMap::new();
         let key = key.to_owned();
-        operations.push(RecordOperation {
-            table,
-            key,
-            condition,
-            visible_fields: None,
-            change,
-            resource,
-            field_names: names,
-        });
+        operations.push(RecordOperation { table, key, condition, visible_fields: None, change, resource, field_names });
     }
     let operation = operations.last_mut().expect("an operation was just pushed");
     operation.field_names.extend(name.map(|name| (field, name.clone())));

@@ -77,8 +77,11 @@ impl Executor<'_> {
             let op = ops.next().expect("the plan has an op for each changing operation");
             let new = merge(old.as_ref(), header.writer(), &with_observed_state(old.as_ref(), op.clone())).record;
             let old = old.unwrap_or_default();
-            let evolved = &constraints.table(operation.table).evolved;
-            effects.push(OperationEffect::between(&resolve_record(&old, evolved), &resolve_record(&new, evolved)));
+            let field_histories = &constraints.table(operation.table).evolved;
+            effects.push(OperationEffect::between(
+                &resolve_record(&old, field_histories),
+                &resolve_record(&new, field_histories),
+            ));
         }
         Ok(effects)
     }

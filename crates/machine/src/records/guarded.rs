@@ -57,7 +57,7 @@ impl Executor<'_> {
                 {
                     return Ok(None);
                 }
-                let prefix = keys::index_entries(tenant, table, *index);
+                let prefix = keys::index_prefix(tenant, table, *index);
                 let from = [&prefix, &from[..]].concat();
                 let to = [&prefix, &to[..]].concat();
                 let first = self.view.scan(keys::AUXILIARY, Bound::Included(&from), Bound::Excluded(&to), 1)?;

@@ -47,7 +47,7 @@ pub fn record_entries(tenant: TenantId, table: TableId, index: &Index, key: &str
         row.extend_from_slice(key.as_bytes());
         (row, offset)
     };
-    let prefix = keys::index_entries(tenant, table, index.id);
+    let prefix = keys::index_prefix(tenant, table, index.id);
     let Some(position) = index.fields.iter().position(|column| column.form.is_multi_valued()) else {
         return vec![with_key(with_values(prefix, &index.fields))];
     };
@@ -185,7 +185,7 @@ impl Executor<'_> {
                 states[position].phase = last.map_or(IndexPhase::Ready, IndexPhase::Building);
             }
             IndexPhase::Dropped => {
-                let from = keys::index_entries(tenant, table, states[position].index.id);
+                let from = keys::index_prefix(tenant, table, states[position].index.id);
                 let to = prefix_end(from.clone()).unwrap_or_default();
                 let from = Bound::Included(from.as_slice());
                 let to = Bound::Excluded(to.as_slice());
@@ -207,7 +207,7 @@ impl Executor<'_> {
         tenant: TenantId,
         table: TableId,
         index: &Index,
-        evolved: &FieldHistories,
+        field_histories: &FieldHistories,
         after: &str,
     ) -> io::Result<Option<String>> {
         let from = keys::record(tenant, table, after);
@@ -220,7 +220,7 @@ impl Executor<'_> {
         for (row, count) in self.view.rows(keys::DATA, bounds.0, bounds.1, BUILD_BATCH_ROWS).zip(1..) {
             let (key, row) = row?;
             let key = keys::record_key(&key);
-            let new = record_entries(tenant, table, index, key, &resolve_record(&decode_row(&row)?, evolved));
+            let new = record_entries(tenant, table, index, key, &resolve_record(&decode_row(&row)?, field_histories));
             // The entries of a multi-valued index may be far larger than their records.
             size_bytes += new.iter().skip(1).map(|(row, _)| row.len()).sum::<usize>();
             rows.extend(new);

@@ -88,18 +88,18 @@ impl Executor<'_> {
             return Ok(Outcome::Deferred(Deferral::Outdated));
         }
         let holder = self.stock_holder(home, residence.as_ref());
-        let no_evolved = BTreeMap::new();
+        let no_histories = BTreeMap::new();
         let may_hand_over = to != self.machine.origin.region && !self.is_tenant_closed(tenant)?;
         let mut ops = Vec::new();
         let mut is_met_in_full = true;
-        for StockShortfall { table, key, field, amount: wanted } in shortfalls {
+        for StockShortfall { table, key, field, amount: requested } in shortfalls {
             let old = self.load_record(tenant, table, &key)?;
-            let evolved = evolved.get(&table).unwrap_or(&no_evolved);
+            let evolved = evolved.get(&table).unwrap_or(&no_histories);
             let held =
                 old.as_ref().map_or(0, |old| holder.balance(resolve_record(old, evolved).fields.get(&field)).held);
             let held = if may_hand_over { i64::try_from(held.max(0)).unwrap_or(i64::MAX) } else { 0 };
-            let amount = held.min(wanted.max(held / i64::from(region_count.max(1))));
-            is_met_in_full &= amount >= wanted;
+            let amount = held.min(requested.max(held / i64::from(region_count.max(1))));
+            is_met_in_full &= amount >= requested;
             if amount > 0 {
                 let mut writes = vec![(field, FieldWrite::Handover { to, amount })];
                 route_writes(&mut writes, None, evolved);

@@ -158,7 +158,7 @@ impl Executor<'_> {
         let partition = transaction.tenant.partition(self.machine.partitions);
         let repeats_removals = self.feature_version >= since::REPEATED_REMOVALS;
         let applied = self.state.values.vector(partition);
-        let is_ahead = |stamp: Stamp| repeats_removals && applied.get(stamp.origin) < stamp.sequence;
+        let is_from_snapshot = |stamp: Stamp| repeats_removals && applied.get(stamp.origin) < stamp.sequence;
         for (index, operation) in (0u32..).zip(&transaction.operations) {
             let row = self.view.get(keys::DATA, &keys::record(transaction.tenant, operation.table, &operation.key))?;
             let old: Option<Record> = row.as_deref().map(decode_row).transpose()?;
@@ -183,7 +183,12 @@ impl Executor<'_> {
             if let Some(refusal) = check_precondition(index, operation, table, existing) {
                 return refuse(refusal);
             }
-            let op = match to_op(operation, table, &self.counters(visible.as_deref(), table, constraints), &is_ahead) {
+            let op = match to_op(
+                operation,
+                table,
+                &self.counters(visible.as_deref(), table, constraints),
+                &is_from_snapshot,
+            ) {
                 Ok(op) => op,
                 Err(CounterLimitError::Range(field)) => return refuse(TransactionRefusal::OutOfRange(index, field)),
                 // A lack of stock is final only if the other regions were just asked, and are not known to have enough.
@@ -213,7 +218,7 @@ impl Executor<'_> {
                 None => return Ok(PlanResult::Deferred(Deferral::IndexNotReady)),
             }
             if let OpKind::Upsert { fields: writes } = &mut op.kind
-                && !self.machine.has_defect(defects::PLACE_IGNORED)
+                && !self.machine.has_defect(defects::NEW_SLOT_IGNORED)
             {
                 route_writes(writes, old.as_ref(), &table.evolved);
             }
@@ -427,7 +432,7 @@ fn to_op(
     operation: &RecordOperation,
     table: &TableConstraints,
     counters: &RecordCounters<'_>,
-    is_ahead: &dyn Fn(Stamp) -> bool,
+    is_from_snapshot: &dyn Fn(Stamp) -> bool,
 ) -> Result<Option<Op>, CounterLimitError> {
     let assign = |(id, merge, value): &(FieldId, MergeRule, Value)| {
         let write = match (merge, value) {
@@ -454,7 +459,9 @@ fn to_op(
                     && operation.visible_fields.as_ref().is_none_or(|visible_fields| visible_fields.contains(&id));
                 // A removal that came only with a snapshot is not a dependency of this change, so another region may
                 // get this change first. The removal is therefore repeated.
-                if is_visible && !writes.contains_key(&id) && (state.value() != empty_value || is_ahead(state.stamp()))
+                if is_visible
+                    && !writes.contains_key(&id)
+                    && (state.value() != empty_value || is_from_snapshot(state.stamp()))
                 {
                     writes.insert(id, clear_field(id, state, &empty_value, counters)?);
                 }

@@ -120,7 +120,7 @@ impl Executor<'_> {
 
     /// Returns whether a stored record that the transaction does not change has the claimed values.
     fn is_taken(&self, tenant: TenantId, claim: &UniqueClaim, changed: &BTreeSet<(TableId, &str)>) -> io::Result<bool> {
-        let mut from = keys::index_entries(tenant, claim.table, claim.index.id);
+        let mut from = keys::index_prefix(tenant, claim.table, claim.index.id);
         for (column, value) in claim.index.fields.iter().zip(&claim.values) {
             append_column_value(&mut from, *column, value);
         }

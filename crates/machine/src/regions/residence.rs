@@ -155,7 +155,7 @@ impl Executor<'_> {
     pub(crate) fn filter_by_residence(&mut self, change: Change, needs_content: bool) -> io::Result<(Change, bool)> {
         Ok(match self.load_presence(change.header.tenant)?.map(|presence| presence.role) {
             Some(RegionRole::Filling(fill)) => (change, fill.needs_content),
-            Some(role) if !role.has_full_copy() && !self.machine.has_defect(defects::LEAVER_SUPPLIED) => {
+            Some(role) if !role.has_full_copy() && !self.machine.has_defect(defects::CONTENT_SENT_TO_FORMER_REGION) => {
                 (change.without_content(), needs_content)
             }
             _ => (change, needs_content),

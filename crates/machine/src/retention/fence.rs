@@ -92,7 +92,7 @@ impl Executor<'_> {
             tenant,
             records,
             first_fences,
-            has_fenced && !self.machine.has_defect(defects::CUT_FORGOTTEN),
+            has_fenced && !self.machine.has_defect(defects::FIRST_FENCE_IGNORED),
         )?;
         let fence_vector = self.local_changes(tenant);
         self.view.put(keys::AUXILIARY, row, encode(&fence_vector));

@@ -70,7 +70,7 @@ impl DataMachine {
             SnapshotStage::Records => {
                 // `fields` is the first and last field covered. The cursor's field applies only to its own record.
                 fields.0 = if from == cursor.key { cursor.field } else { ALL_FIELDS.0 };
-                let is_large = rows.first().is_some_and(|(_, row)| row.len() > self.sizes.chunk_bytes);
+                let is_large = rows.first().is_some_and(|(_, row)| row.len() > self.chunk_sizes.chunk_bytes);
                 // A large record is sent alone, in several chunks that each cover a range of its fields.
                 let is_partial = is_large || fields.0 > ALL_FIELDS.0;
                 if is_partial {
@@ -80,7 +80,7 @@ impl DataMachine {
                 }
                 let mut records: BTreeMap<Vec<u8>, Record> = decode_rows(rows)?;
                 if let Some(record) = records.values_mut().next().filter(|_| is_partial) {
-                    fields.1 = trim_fields(record, fields.0, self.sizes.chunk_bytes);
+                    fields.1 = trim_fields(record, fields.0, self.chunk_sizes.chunk_bytes);
                 }
                 ChunkContent::Records(records)
             }
@@ -105,7 +105,7 @@ impl DataMachine {
     ) -> io::Result<(ChunkRows, Vec<u8>)> {
         let start = Bound::Included(from);
         let stop = Bound::Excluded(&end[..]);
-        let chunk_bytes = self.sizes.chunk_bytes;
+        let chunk_bytes = self.chunk_sizes.chunk_bytes;
         let mut rows = reader.state_store.scan_bounded(keyspace, start, stop, false, CHUNK_ROWS_MAX, chunk_bytes)?;
         if let Some((large, _)) = rows.pop_if(|(key, row)| row.len() > chunk_bytes && key.as_slice() != from) {
             return Ok((rows, large));

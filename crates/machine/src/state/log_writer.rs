@@ -183,12 +183,12 @@ mod tests {
     use events::{Position, RawEvent, SourceKind};
 
     #[test]
-    fn match_record_action_agrees_with_detection() {
+    fn match_record_audit_action_name_agrees_with_events_crate() {
         assert_eq!(Action::MatchRecordSent.as_str(), events::match_record::SENT_ACTION);
     }
 
     #[test]
-    fn every_audit_entry_normalises() {
+    fn every_audit_action_normalises_to_ocsf_event() {
         let outcomes = [(Outcome::Success, 1), (Outcome::Failure, 2), (Outcome::Denied, 2)];
         let others = [Action::parse("of.another.version")];
         for action in Action::ALL.iter().chain(&others) {

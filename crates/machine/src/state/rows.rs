@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_kind_moves_or_is_exempt() {
+    fn every_row_kind_moves_with_partition_or_is_exempt() {
         let staying = crate::kinds::DATA_GROUP_ROWS.iter().filter(|(keyspace, prefix, ..)| {
             ![keys::META, keys::EVENT, keys::BUCKET].contains(keyspace)
                 && row_owner(*keyspace, &[*prefix, &[0; 8][..]].concat()).is_none()

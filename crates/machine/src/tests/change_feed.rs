@@ -45,7 +45,7 @@ fn consume(fixture: &Fixture, seen: &mut VersionVector, limit: usize) -> usize {
 }
 
 #[test]
-fn size_limited_page_withholds_dependent_changes() {
+fn size_limited_feed_page_withholds_dependent_changes() {
     let mut first = Fixture::new(1);
     let mut second = Fixture::new(2);
     (0..70).for_each(|_| write(&mut first, &"x".repeat(VALUE_BYTES_MAX)));
@@ -57,7 +57,7 @@ fn size_limited_page_withholds_dependent_changes() {
 }
 
 #[test]
-fn feed_skips_no_change_after_clock_jump() {
+fn change_feed_skips_no_change_after_clock_jump() {
     let mut first = Fixture::new(1);
     let mut second = Fixture::new(2);
     let put = |fixture: &mut Fixture, key: &str| {
@@ -78,7 +78,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     // Invariant (clients): A change-feed consumer gets each change once, after those that it depends on, in any region.
     #[test]
-    fn feed_delivers_changes_once_in_causal_order(steps in proptest::collection::vec(any_step(), 1..60)) {
+    fn change_feed_delivers_changes_once_in_causal_order(steps in proptest::collection::vec(any_step(), 1..60)) {
         let mut regions: Vec<Fixture> = (1..).take(REGIONS).map(Fixture::new).collect();
         let mut seen = VersionVector::new();
         let mut written = 0;

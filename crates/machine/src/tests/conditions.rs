@@ -56,7 +56,7 @@ fn create_or_patch_applies_defaults_only_on_create() {
 }
 
 #[test]
-fn filter_checks_old_record_and_is_audited() {
+fn write_filter_is_checked_against_existing_record_and_audited() {
     let mut fixture = Fixture::new(1);
     let below_two = |base: WriteCondition| {
         let test =
@@ -77,7 +77,7 @@ fn filter_checks_old_record_and_is_audited() {
 }
 
 #[test]
-fn retry_in_other_region_generates_same_key() {
+fn write_retried_in_other_region_generates_same_record_key() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     // The transaction's stamp has to follow that of a record from a clock that is ahead.
     regions[1].wall_ms += 60_000;
@@ -103,7 +103,7 @@ fn retry_in_other_region_generates_same_key() {
 }
 
 #[test]
-fn field_expiry_spares_extended_and_late_records() {
+fn expiry_by_field_keeps_records_extended_or_written_after_fence() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     let before = Hlc::new(regions[0].wall_ms, 0);
     let past = Value::Time(1);

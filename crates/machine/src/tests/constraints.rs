@@ -102,7 +102,7 @@ fn stock_refusal_is_repeated_on_retry() {
 }
 
 #[test]
-fn versions_are_retained_for_history_days() {
+fn record_versions_are_retained_for_history_days() {
     let mut fixture = Fixture::new(1);
     fixture.wall_ms = 10 * 86_400_000;
     fixture.feature_version = crate::compat::FeatureVersion::Second;
@@ -130,7 +130,7 @@ fn versions_are_retained_for_history_days() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn v2_stock_never_goes_negative(
+    fn stock_never_goes_negative_with_v2_write_commands(
         steps in proptest::collection::vec((0..2_usize, -4..5_i64, any::<bool>()), 1..40),
     ) {
         let mut regions = [Fixture::new(1), Fixture::new(2)];

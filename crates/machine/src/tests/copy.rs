@@ -97,7 +97,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
 
     #[test]
-    fn copy_is_point_in_time_consistent(writes in writes()) {
+    fn table_copy_is_point_in_time_consistent(writes in writes()) {
         let [before, copy] = copy_under_writes(&mut Fixture::new(1), &writes);
         prop_assert_eq!(before.len(), 400);
         prop_assert_eq!(before, copy);
@@ -105,7 +105,7 @@ proptest! {
 }
 
 #[test]
-fn planted_torn_copy_is_detected() {
+fn table_copy_without_preimages_is_inconsistent() {
     let mut fixture = Fixture::new(1);
     fixture.machine = fixture.machine.with_defect(defects::COPY_TORN.into());
     let writes: Vec<TestWrite> = (0..80).map(|number| (399 - number, Some((7, 1)))).collect();

@@ -41,7 +41,7 @@ impl Fixture {
 
 // Invariant (detection): An event that is delivered again is stored once.
 #[test]
-fn redelivered_positions_are_stored_once() {
+fn events_redelivered_at_same_stream_position_are_stored_once() {
     let mut fixture = Fixture::new(1);
     let positions = |stream: &str, positions: &[u64]| {
         let events: Vec<String> = positions.iter().map(u64::to_string).collect();
@@ -57,7 +57,7 @@ fn redelivered_positions_are_stored_once() {
 }
 
 #[test]
-fn new_streams_purge_idle_stream_positions() {
+fn new_event_stream_purges_positions_of_idle_streams() {
     let mut fixture = Fixture::new(1);
     // Returns how many of the files were unknown.
     let deliver = |fixture: &mut Fixture, name: &str, files: usize| {
@@ -77,7 +77,7 @@ fn new_streams_purge_idle_stream_positions() {
 }
 
 #[test]
-fn identity_dedup_survives_restart() {
+fn event_dedup_by_identity_survives_restart() {
     let mut fixture = Fixture::new(1);
     assert_eq!(fixture.execute(ingest_by_identity(&["a", "b", "a"])), stored_events(2));
     assert_eq!(fixture.execute(ingest_by_identity(&["b", "c"])), stored_events(1));
@@ -92,7 +92,7 @@ fn identity_dedup_survives_restart() {
 }
 
 #[test]
-fn request_dedup_replays_and_rejects_key_reuse() {
+fn event_ingest_ignores_retry_and_rejects_idempotency_key_reuse() {
     let mut fixture = Fixture::new(1);
     assert_eq!(fixture.execute(ingest_request("k", &["a", "a"])), stored_events(2));
     assert_eq!(fixture.execute(ingest_request("k", &["a", "a"])), stored_events(0));
@@ -105,7 +105,7 @@ fn request_dedup_replays_and_rejects_key_reuse() {
 }
 
 #[test]
-fn identities_expire_after_ttl() {
+fn event_dedup_identities_expire_after_ttl() {
     let mut fixture = Fixture::new(1);
     fixture.execute(ingest_by_identity(&["a"]));
     fixture.wall_ms += IDENTITY_TTL_MS - 10;
@@ -118,7 +118,7 @@ fn identities_expire_after_ttl() {
 }
 
 #[test]
-fn identity_overflow_evicts_only_oldest() {
+fn full_event_dedup_cache_evicts_only_oldest_identities() {
     let mut fixture = Fixture::new(1);
     fixture.execute(ingest_by_identity(&["first"]));
     fixture.execute(ingest_by_identity(&["second"]));
@@ -129,7 +129,7 @@ fn identity_overflow_evicts_only_oldest() {
 }
 
 #[test]
-fn legacy_dedup_encoding_decodes() {
+fn ingest_command_with_legacy_dedup_encoding_is_decoded() {
     #[derive(Serialize, Deserialize)]
     struct LegacyIngest {
         events: Vec<Vec<u8>>,
@@ -148,7 +148,7 @@ fn legacy_dedup_encoding_decodes() {
 proptest! {
     /// Tests this with arbitrary batches, repetitions and restarts.
     #[test]
-    fn each_identity_is_stored_once(batches in proptest::collection::vec(
+    fn events_with_same_identity_are_stored_once(batches in proptest::collection::vec(
         (proptest::collection::vec(0u8..20, 1..6), any::<bool>()), 1..30))
     {
         let mut fixture = Fixture::new(1);

@@ -47,7 +47,7 @@ fn count_rows(fixture: &Fixture, keyspace: storage::Keyspace, tenant: TenantId) 
 
 // Invariant (erasure): Nothing but the log is left of an erased tenant, and others keep everything.
 #[test]
-fn tenant_erasure_spares_log_and_other_tenants() {
+fn tenant_erasure_keeps_undeleted_records_and_other_tenants() {
     let mut fixture = Fixture::new(1);
     [TENANT, OTHER_TENANT]
         .into_iter()
@@ -89,7 +89,7 @@ fn row_erasure_skips_protected_keyspaces() {
 }
 
 #[test]
-fn change_log_reports_unpurged_changes() {
+fn has_changes_up_to_is_false_after_purge() {
     let mut fixture = Fixture::new(1);
     ["a", "b"].into_iter().for_each(|key| put(&mut fixture, TENANT, key));
     let partition = TENANT.partition(4);
@@ -219,7 +219,7 @@ fn restarted_erasure_resets_progress() {
 
 // Invariant (erasure): A restore or a hold is ordered against the decision to destroy.
 #[test]
-fn restore_and_hold_are_ordered_against_destruction() {
+fn dropped_table_is_destroyed_only_if_neither_held_nor_restored() {
     let mut fixture = ControlReplicas::new();
     let ControlOutcome::Tenant(acme) = fixture.create_tenant("acme") else { panic!("tenant not created") };
     let tenant = acme.id;
@@ -254,7 +254,7 @@ fn restore_and_hold_are_ordered_against_destruction() {
 }
 
 #[test]
-fn undelete_and_new_erasure_share_one_entry() {
+fn undelete_and_new_erasure_in_one_entry_both_apply() {
     let mut fixture = ControlReplicas::new();
     let [ControlOutcome::Tenant(acme), ControlOutcome::Tenant(globex)] =
         ["acme", "globex"].map(|name| fixture.create_tenant(name))
@@ -271,7 +271,7 @@ fn undelete_and_new_erasure_share_one_entry() {
 }
 
 #[test]
-fn timely_hold_preserves_deleted_tenant() {
+fn legal_hold_within_retention_keeps_deleted_tenant_restorable() {
     let mut fixture = ControlReplicas::new();
     for (name, is_in_time) in [("acme", true), ("globex", false)] {
         let ControlOutcome::Tenant(tenant) = fixture.create_tenant(name) else { panic!("tenant not created") };
@@ -289,7 +289,7 @@ fn timely_hold_preserves_deleted_tenant() {
 }
 
 #[test]
-fn erasure_reports_preserve_retained_recordings() {
+fn region_erasure_report_keeps_list_of_retained_recordings() {
     let mut fixture = ControlReplicas::new();
     let ControlOutcome::Tenant(acme) = fixture.create_tenant("acme") else { panic!("tenant not created") };
     let retained = vec![(TABLE, "id".to_owned(), "reason".to_owned())];

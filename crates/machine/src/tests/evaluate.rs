@@ -65,7 +65,7 @@ fn chunked_audit_entries_read_like_single_rows() {
 }
 
 #[test]
-fn follower_matches_leader_and_can_take_over() {
+fn follower_state_matches_leader_across_leader_changes() {
     let mut leader = Fixture::new(1);
     let mut follower = Fixture::new(1);
     let mut assignments = follower.machine.subscribe_leases();
@@ -92,7 +92,7 @@ fn follower_matches_leader_and_can_take_over() {
 }
 
 #[test]
-fn entry_feature_version_never_decreases() {
+fn group_feature_version_never_decreases() {
     let mut fixture = Fixture::new(1);
     let mut propose = |feature_version| {
         let entry = CommandEntry {
@@ -111,7 +111,7 @@ fn entry_feature_version_never_decreases() {
 }
 
 #[test]
-fn stale_effects_are_ignored() {
+fn effects_evaluated_on_stale_state_are_ignored() {
     let mut old = Fixture::new(1);
     let mut new = Fixture::new(1);
     old.execute(add("a", 1));
@@ -131,7 +131,7 @@ fn stale_effects_are_ignored() {
 }
 
 #[test]
-fn panicking_command_fails_alone() {
+fn panicking_command_does_not_fail_others_in_entry() {
     let mut fixture = Fixture::new(1);
     *fixture.observer.panics_on.lock() = Some("read");
     let outcomes = fixture.apply(&[add("a", 1), read("a"), add("a", 1), read("a")]);
@@ -143,7 +143,7 @@ fn panicking_command_fails_alone() {
 }
 
 #[test]
-fn large_effects_split_or_fall_back_to_commands() {
+fn oversized_effects_are_split_or_logged_as_commands() {
     let mut leader = Fixture::new(1);
     let mut follower = Fixture::new(1);
     // Each patch adds a field, until the record alone is larger than an entry.

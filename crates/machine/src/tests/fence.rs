@@ -30,7 +30,7 @@ fn define_indexes(version: u32, indexes: Vec<Index>) -> Command {
 }
 
 #[test]
-fn remote_change_with_equal_time_keeps_both_versions() {
+fn history_keeps_local_and_remote_version_with_equal_timestamp() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     for (fixture, value) in regions.iter_mut().zip(["here", "there"]) {
         let indexes = Vec::new();
@@ -53,7 +53,7 @@ fn remote_change_with_equal_time_keeps_both_versions() {
 }
 
 #[test]
-fn fences_defer_outdated_writes_and_definitions() {
+fn outdated_writes_and_index_definitions_are_deferred() {
     let mut fixture = Fixture::new(1);
     let outdated = Outcome::Deferred(Deferral::Outdated);
     fixture.execute(Command::Fence(TENANT, Fence::Constraints(TABLE, 2)));
@@ -72,7 +72,7 @@ fn fences_defer_outdated_writes_and_definitions() {
 }
 
 #[test]
-fn unique_write_waits_for_index_build() {
+fn write_is_deferred_until_unique_index_is_built() {
     let mut fixture = Fixture::new(1);
     assert!(["a", "b"].into_iter().all(|key| try_write(&mut fixture, set(key, NAME, "ann"))));
     let unique = |mut write: WriteCommand| {
@@ -89,7 +89,7 @@ fn unique_write_waits_for_index_build() {
 }
 
 #[test]
-fn expiring_record_defers_writes_until_purged() {
+fn write_to_expiring_record_is_deferred_until_purge() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     assert!(try_write(&mut regions[0], set("a", NAME, "old")));
     sync_all(&mut regions);
@@ -110,7 +110,7 @@ fn expiring_record_defers_writes_until_purged() {
 
 // Invariant (erasure): A region that learns late of an erasure erases what it wrote meanwhile.
 #[test]
-fn late_erasure_fence_erases_interim_writes() {
+fn region_fenced_late_erases_its_writes_since_erasure_request() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     assert!(try_write(&mut regions[0], set("a", NAME, "person")));
     sync_all(&mut regions);

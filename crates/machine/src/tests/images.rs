@@ -47,7 +47,7 @@ fn name_images(old: &str, new: &str) -> ImageValues {
 }
 
 #[test]
-fn images_reflect_local_apply_order() {
+fn change_images_reflect_local_apply_order() {
     let mut eu = region_with_history(1);
     let mut us = region_with_history(2);
     set(&mut eu, "loses");
@@ -60,7 +60,7 @@ fn images_reflect_local_apply_order() {
 }
 
 #[test]
-fn late_increment_images_show_local_sums() {
+fn change_images_of_late_increment_show_local_counter_values() {
     let mut eu = region_with_history(1);
     let mut us = region_with_history(2);
     let add = |delta| OperationChange::Upsert { set: Vec::new(), increment: vec![(COUNT, delta)] };
@@ -74,7 +74,7 @@ fn late_increment_images_show_local_sums() {
 }
 
 #[test]
-fn version_gap_yields_no_image() {
+fn change_has_no_images_if_record_version_is_missing() {
     let mut fixture = Fixture::new(1);
     set(&mut fixture, "a");
     set_history_days(&mut fixture, 1);
@@ -90,7 +90,7 @@ fn version_gap_yields_no_image() {
     let partition = TENANT.partition(4);
     let (newest, _) =
         fixture.machine.reader(partition).unwrap().versions(TENANT, TABLE, "k", Hlc::from_bits(u64::MAX), 3).unwrap();
-    let version_e = keys::version(&keys::versions(TENANT, TABLE, "k"), newest[2].0);
+    let version_e = keys::version(&keys::versions_prefix(TENANT, TABLE, "k"), newest[2].0);
     fixture.execute(Command::Purge(PurgeCommand::Versions(vec![version_e])));
     assert_eq!(field_images(&fixture, NAME)[4..], [None, None, name_images("f", "g")]);
 

@@ -89,7 +89,7 @@ fn scan_index(fixture: &mut Fixture, mut range: IndexRange) -> Vec<String> {
 }
 
 #[test]
-fn missing_or_unbuilt_index_refuses_reads() {
+fn read_of_missing_or_unbuilt_index_is_refused() {
     let mut fixture = Fixture::new(1);
     fixture.execute(write("a", Some("ann"), 1));
     let range = IndexRange {

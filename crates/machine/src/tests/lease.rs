@@ -111,7 +111,7 @@ fn checkpoint_from_previous_boot_is_fenced() {
 }
 
 #[test]
-fn duplicate_checkpoints_and_alerts_apply_once() {
+fn repeated_lease_checkpoints_and_alerts_are_applied_once() {
     let mut fixture = Fixture::new(1);
     fixture.acquire_lease(1);
     for _ in 0..2 {
@@ -125,7 +125,7 @@ fn duplicate_checkpoints_and_alerts_apply_once() {
 }
 
 #[test]
-fn multipart_checkpoint_applies_with_last_part() {
+fn multipart_checkpoint_takes_effect_only_with_last_part() {
     let mut fixture = Fixture::new(1);
     fixture.acquire_lease(1);
     fixture.execute(checkpoint_part(2, 1, vec![row("a", "lost"), row("b", "lost")], vec![alert("lost")]));
@@ -228,7 +228,7 @@ fn retried_checkpoint_returns_same_refusals() {
 }
 
 #[test]
-fn legacy_checkpoint_parts_decode() {
+fn checkpoint_parts_in_legacy_format_are_decoded() {
     let rows = vec![row("a", "1"), (b"b".to_vec(), None)];
     assert_eq!(crate::compat::decode_checkpoint_part(&encode(&rows)).unwrap(), (rows.clone(), Vec::new()));
     let both = (rows, vec![alert("one")]);
@@ -236,7 +236,7 @@ fn legacy_checkpoint_parts_decode() {
 }
 
 #[test]
-fn invalid_task_names_are_rejected() {
+fn lease_assignment_rejects_invalid_task_names() {
     let mut fixture = Fixture::new(1);
     for task in ["", "a\0b", &"x".repeat(129)] {
         assert_eq!(fixture.execute(Command::AssignLease { task: task.into(), to: NodeId::new(1) }), Outcome::Malformed);
@@ -247,7 +247,7 @@ proptest! {
     /// Two nodes that both believe to hold the lease send checkpoints in any order. Only the checkpoints under the
     /// current lease take effect, each once.
     #[test]
-    fn only_current_epoch_checkpoints_apply(operations in proptest::collection::vec((0u8..3, 0u64..3, 0u64..4), 1..40)) {
+    fn only_checkpoints_of_current_lease_epoch_are_applied(operations in proptest::collection::vec((0u8..3, 0u64..3, 0u64..4), 1..40)) {
         let mut fixture = Fixture::new(1);
         let mut epoch = 0u64;
         let mut number = 0u64;

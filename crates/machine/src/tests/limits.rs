@@ -84,7 +84,7 @@ fn counter_overflow_across_regions_saturates_and_recovers() {
 
 // Invariant (upgrades): Log entries of the first release have the same effect as then.
 #[test]
-fn first_release_entries_replay_unchanged() {
+fn first_release_log_entries_keep_their_original_effects() {
     let mut fixture = Fixture::new(1);
     fixture.feature_version = FeatureVersion::First;
     fixture.execute(add("a", i64::MAX));
@@ -184,7 +184,7 @@ fn size_limited_pages_return_each_record_once() {
 
 // Invariant (input): One request cannot fill the memory of a region's nodes.
 #[test]
-fn entry_read_limit_does_not_block_writes() {
+fn read_size_limit_of_log_entry_does_not_block_writes() {
     let mut fixture = Fixture::new(1);
     store_records(&*fixture.machine.read_store(), 2, PAGE_BYTES);
     let mut commands = vec![read(&range_after(None)); 20];

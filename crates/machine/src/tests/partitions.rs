@@ -131,7 +131,7 @@ fn partition_rows(group: &Fixture) -> Vec<(Keyspace, Vec<u8>, Vec<u8>)> {
 }
 
 #[test]
-fn move_under_writes_transfers_exact_state() {
+fn partition_move_during_writes_transfers_exact_state() {
     let [mut source, mut target] = source_and_target();
     let tenant = tenant();
     let partition = partition();
@@ -190,7 +190,7 @@ fn move_under_writes_transfers_exact_state() {
 }
 
 #[test]
-fn target_either_opens_or_aborts_attempt() {
+fn move_target_either_opens_or_aborts_but_never_both() {
     for is_open_first in [false, true] {
         let [mut source, mut target] = source_and_target();
         write(&mut source, tenant(), "a", "one");
@@ -215,7 +215,7 @@ fn target_either_opens_or_aborts_attempt() {
 }
 
 #[test]
-fn stale_attempt_commands_change_nothing() {
+fn commands_of_stale_move_attempt_change_nothing() {
     let [mut source, mut target] = source_and_target();
     write(&mut source, tenant(), "a", "one");
     let (stale, mut export) = start_move(&source, &mut target);
@@ -232,7 +232,7 @@ fn stale_attempt_commands_change_nothing() {
 }
 
 #[test]
-fn hash_mismatch_prevents_open() {
+fn hash_mismatch_prevents_opening_moved_partition() {
     let [mut source, mut target] = source_and_target();
     write(&mut source, tenant(), "a", "one");
     let mut batch = Batch::default();
@@ -244,7 +244,7 @@ fn hash_mismatch_prevents_open() {
 }
 
 #[test]
-fn only_later_generation_replaces_route() {
+fn only_later_generation_replaces_partition_route() {
     let [mut home, other] = source_and_target();
     let partition = partition();
     let first = home.machine.group();
@@ -259,7 +259,7 @@ fn only_later_generation_replaces_route() {
 }
 
 #[test]
-fn backups_skip_imports_and_restart_after_move() {
+fn partition_move_forces_full_backup_without_unfinished_imports() {
     let [mut source, mut target] = source_and_target();
     write(&mut source, tenant(), "a", "one");
     let summary = |group: &Fixture| StateSummary::from_snapshot(&*group.machine.read_store()).unwrap();
@@ -290,7 +290,7 @@ fn backups_skip_imports_and_restart_after_move() {
 }
 
 #[test]
-fn resumed_move_sends_only_differences() {
+fn resumed_partition_move_sends_only_differences() {
     let [mut source, mut target] = source_and_target();
     let tenant = tenant();
     let partition = partition();
@@ -329,7 +329,7 @@ fn resumed_move_sends_only_differences() {
 }
 
 #[test]
-fn rows_appended_during_move_are_sent_once() {
+fn rows_appended_during_partition_move_are_sent_once() {
     let [mut source, mut target] = source_and_target();
     write(&mut source, tenant(), "a", "old");
     let started = start_move(&source, &mut target);
@@ -340,7 +340,7 @@ fn rows_appended_during_move_are_sent_once() {
 }
 
 #[test]
-fn scan_overtakes_inserts_and_backlog_throttles_writes() {
+fn partition_export_outpaces_inserts_and_throttles_writes_on_backlog() {
     use crate::log::evaluate::PrepareEntry;
     let [mut source, mut target] = source_and_target();
     let value = "v".repeat(10_000);

@@ -63,7 +63,7 @@ fn all_read_results(reader: &PartitionReader) -> [String; 7] {
 
 // Invariant (order): One request reads one snapshot.
 #[test]
-fn reader_ignores_later_writes() {
+fn partition_reader_does_not_see_later_writes() {
     for defect in [None, Some(defects::PAGE_TORN)] {
         let mut fixture = indexed_fixture(defect);
         ["a", "b"].into_iter().for_each(|key| put(&mut fixture, key, "same"));
@@ -78,7 +78,7 @@ fn reader_ignores_later_writes() {
 }
 
 #[test]
-fn record_ahead_of_cached_vector_gets_fresh_vector() {
+fn local_read_refreshes_version_vector_if_record_is_newer() {
     let state_store = MemoryEngine::new().state_store("data", &KEYSPACES).unwrap();
     let mut writer = Fixture::with_store(state_store.clone(), 1);
     put(&mut writer, "a", "old");
@@ -92,7 +92,7 @@ fn record_ahead_of_cached_vector_gets_fresh_vector() {
 }
 
 #[test]
-fn versions_paginate_by_size() {
+fn record_versions_are_paginated_by_size() {
     let mut fixture = indexed_fixture(None);
     (0..40).for_each(|_| put(&mut fixture, "a", &"x".repeat(VALUE_BYTES_MAX)));
     let mut until = Some(Hlc::from_bits(u64::MAX));
@@ -106,7 +106,7 @@ fn versions_paginate_by_size() {
 }
 
 #[test]
-fn duplicates_paginate_by_size() {
+fn duplicate_groups_are_paginated_by_size() {
     let mut fixture = indexed_fixture(None);
     for number in 0..40 {
         put(&mut fixture, &format!("k{number}"), &format!("{:02}", number / 2).repeat(VALUE_BYTES_MAX / 2));

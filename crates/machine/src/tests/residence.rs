@@ -88,7 +88,7 @@ fn populated_region() -> Fixture {
 }
 
 #[test]
-fn comparison_finds_missing_record_ignoring_later_writes() {
+fn region_comparison_finds_missing_record_and_ignores_later_writes() {
     let mut old = populated_region();
     let mut new = Fixture::new(2);
     let hashes = old.machine.record_hashes(TENANT, &[]).unwrap();
@@ -101,7 +101,7 @@ fn comparison_finds_missing_record_ignoring_later_writes() {
 }
 
 #[test]
-fn fill_under_writes_copies_increments_and_versions() {
+fn tenant_copy_during_writes_preserves_increments_and_versions() {
     let mut old = populated_region();
     let mut new = Fixture::new(2);
     enable_history(&mut new);
@@ -156,7 +156,7 @@ fn overfull_region(engine: &MemoryEngine) -> (Fixture, Command) {
 }
 
 #[test]
-fn shortened_chunk_keeps_end_key_after_crash() {
+fn shortened_tenant_copy_chunk_keeps_end_key_after_crash() {
     let engines = [MemoryEngine::new(), MemoryEngine::new()];
     let (mut uninterrupted, command) = overfull_region(&engines[0]);
     uninterrupted.execute(command.clone());
@@ -178,7 +178,7 @@ fn shortened_chunk_keeps_end_key_after_crash() {
 }
 
 #[test]
-fn withheld_change_voids_first_chunk_then_is_refused() {
+fn tenant_copy_accepts_contentless_changes_only_before_first_chunk() {
     let mut old = populated_region();
     let mut new = Fixture::new(2);
     apply_action(&mut new, 1, ResidenceAction::StartFill);
@@ -194,7 +194,7 @@ fn withheld_change_voids_first_chunk_then_is_refused() {
 }
 
 #[test]
-fn snapshot_adoption_restarts_fill() {
+fn adopting_snapshot_positions_restarts_tenant_copy() {
     let old = Fixture::new(1);
     let mut new = Fixture::new(2);
     apply_action(&mut new, 1, ResidenceAction::StartFill);
@@ -210,7 +210,7 @@ fn snapshot_adoption_restarts_fill() {
 }
 
 #[test]
-fn barrier_defers_leaving_region_and_strong_writes() {
+fn move_barrier_defers_strong_writes_and_writes_in_leaving_region() {
     let [mut leaving, mut staying] = [Fixture::new(1), Fixture::new(2)];
     assert!(
         apply_action(&mut leaving, 5, ResidenceAction::RaiseBarrier { is_leaving: true })
@@ -233,7 +233,7 @@ fn barrier_defers_leaving_region_and_strong_writes() {
 }
 
 #[test]
-fn departed_region_stock_is_spent_once() {
+fn stock_of_region_that_tenant_left_is_spent_once() {
     let stock = |epoch: u64, regions: &[u16], delta: i64| {
         let mut write = with_residence(epoch, regions, false, add("a", delta));
         write.tables.values_mut().for_each(|table| table.stock_fields = [COUNT].into());
@@ -252,7 +252,7 @@ fn departed_region_stock_is_spent_once() {
 }
 
 #[test]
-fn departed_region_keeps_only_change_headers() {
+fn region_that_tenant_left_keeps_only_change_headers() {
     let mut old = populated_region();
     let mut other = Fixture::new(2);
     let before = old.machine.vector(TENANT.partition(4));
@@ -266,7 +266,7 @@ fn departed_region_keeps_only_change_headers() {
 }
 
 #[test]
-fn erasure_finishes_despite_busy_neighbour() {
+fn erasing_moved_tenant_finishes_despite_other_tenants_writes() {
     let mut old = populated_region();
     let neighbour = (100..1_000).map(model::TenantId::new).find(|id| id.partition(4) == TENANT.partition(4)).unwrap();
     let mut large = write_command("a", OperationChange::Put(vec![(NAME, MergeRule::Lww, text(&"x".repeat(5_000)))]));

@@ -88,9 +88,9 @@ fn send_snapshot(
 }
 
 fn sync_regions(a: &mut Fixture, b: &mut Fixture) {
-    let theirs = b.replicate_command();
-    let ours = a.replicate_command();
-    for (fixture, changes) in [(a, theirs), (b, ours)] {
+    let changes_of_b = b.replicate_command();
+    let changes_of_a = a.replicate_command();
+    for (fixture, changes) in [(a, changes_of_b), (b, changes_of_a)] {
         let outcome = fixture.execute(changes);
         assert!(matches!(outcome, Outcome::Applied { refused: None, .. }), "{outcome:?}");
     }
@@ -146,7 +146,7 @@ fn purge_tombstone(fixture: &mut Fixture, key: &str) {
 }
 
 #[test]
-fn large_record_changing_mid_transfer_skips_nothing() {
+fn snapshot_skips_nothing_when_large_record_changes_mid_transfer() {
     let changes: [fn(&mut Fixture); 3] = [
         |fixture| write(fixture, ["big".to_owned()], &OperationChange::Delete),
         |fixture| put(fixture, "before it", "new"),
@@ -173,7 +173,7 @@ fn large_record_changing_mid_transfer_skips_nothing() {
 }
 
 #[test]
-fn purged_tombstone_before_large_record_still_deletes() {
+fn snapshot_propagates_purged_deletion_preceding_large_record() {
     let mut eu = Fixture::new(1);
     let mut us = Fixture::new(2);
     let name = OperationChange::Put(vec![(NAME, MergeRule::Lww, text("gone"))]);
@@ -188,7 +188,7 @@ fn purged_tombstone_before_large_record_still_deletes() {
 }
 
 #[test]
-fn incomplete_chunk_fails_verification() {
+fn incomplete_snapshot_chunk_fails_verification() {
     let mut eu = Fixture::new(1);
     eu.machine = eu.machine.with_defect(defects::SNAPSHOT_SKIPS.into());
     write(&mut eu, ["big".to_owned()], &large_change());
@@ -268,7 +268,7 @@ fn snapshot_carries_idempotency_results() {
 }
 
 #[test]
-fn feed_reports_purged_changes() {
+fn change_feed_reports_gap_after_purge() {
     let mut fixture = Fixture::new(1);
     (0..9).for_each(|_| put(&mut fixture, "k", "x"));
     let partition = TENANT.partition(4);
@@ -318,7 +318,7 @@ proptest! {
 }
 
 #[test]
-fn adoption_requires_snapshot_of_every_tenant() {
+fn adopting_positions_requires_snapshot_of_every_tenant() {
     let region = RegionId::new;
     let position = |sequence| AppliedPosition { sequence, chain: Digest::hash(&[&[sequence as u8]]) };
     let transfer = |positions: &[(u16, u64)], next| SnapshotTransfer {

@@ -137,7 +137,7 @@ fn stock_overdrawn_by_erasure_is_written_off_once() {
 }
 
 #[test]
-fn handover_changes_neither_value_nor_version() {
+fn stock_handover_changes_neither_value_nor_version() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     regions[0].execute(Command::Write(as_stock(add(9))));
     let read = |fixture: &Fixture| {
@@ -154,7 +154,7 @@ fn handover_changes_neither_value_nor_version() {
 }
 
 #[test]
-fn added_minimum_accounts_for_earlier_debts() {
+fn counter_turned_into_stock_respects_earlier_regional_overdrafts() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     regions[0].execute(Command::Write(add(10)));
     sync_all(&mut regions);
@@ -200,7 +200,7 @@ fn counter_assignment_merges_with_concurrent_increments() {
 }
 
 #[test]
-fn value_from_before_counter_conversion_is_replaced_once() {
+fn concurrent_assignments_replace_value_from_before_counter_conversion_once() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     regions[0].execute(Command::Write(write_command(
         "a",

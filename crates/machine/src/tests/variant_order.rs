@@ -50,7 +50,7 @@ fn expired() -> ExpiredRecords {
 }
 
 #[test]
-fn commands_keep_their_numbers() {
+fn command_variant_indexes_are_stable() {
     let task = String::new();
     let select = RecordSelection::Key("a".into());
     let partition = PartitionId::new(0);
@@ -119,7 +119,7 @@ fn commands_keep_their_numbers() {
 }
 
 #[test]
-fn command_parts_keep_their_numbers() {
+fn variant_indexes_of_enums_inside_commands_are_stable() {
     let request = IdempotencyToken { key: "a".into(), digest: [0; 32] };
     let dedup_keys = [
         DedupKey::Off,
@@ -175,7 +175,7 @@ fn command_parts_keep_their_numbers() {
 }
 
 #[test]
-fn outcomes_keep_their_numbers() {
+fn outcome_variant_indexes_are_stable() {
     let vector = VersionVector::default();
     let result = WriteResult { stamp: Stamp::default(), vector, operations: Vec::new(), replayed: false };
     let outcomes = [
@@ -216,7 +216,7 @@ fn outcomes_keep_their_numbers() {
 
 /// Leaves out the first variants, which would show in the numbers of the others.
 #[test]
-fn control_commands_and_outcomes_keep_their_numbers() {
+fn control_command_and_outcome_variant_indexes_are_stable() {
     let name = String::new();
     let region = RegionId::new(1);
     let access_command = AccessCommand {
@@ -326,7 +326,7 @@ fn control_commands_and_outcomes_keep_their_numbers() {
 }
 
 #[test]
-fn restore_and_strict_variants_keep_their_numbers() {
+fn restore_and_strict_mode_variant_indexes_are_stable() {
     let by = UserId::new(1);
     let source = TableProvenance { table: TABLE, point_in_time_ms: 0, is_restored: true };
     let commands = [
@@ -364,7 +364,7 @@ fn restore_and_strict_variants_keep_their_numbers() {
 }
 
 #[test]
-fn register_variants_keep_their_numbers() {
+fn register_command_variant_indexes_are_stable() {
     let commands = [
         ControlCommand::Register { tenant: TENANT, changes: Vec::new(), draft: draft() },
         ControlCommand::CreateProbeTenant { draft: draft() },
@@ -381,7 +381,7 @@ fn register_variants_keep_their_numbers() {
 
 /// Leaves out the variants with private parts, which would show in the numbers of the others.
 #[test]
-fn move_variants_keep_their_numbers() {
+fn partition_and_tenant_move_variant_indexes_are_stable() {
     let partition = PartitionId::new(0);
     let from = model::GroupId::new(0);
     let to = model::GroupId::new(1);
@@ -456,7 +456,7 @@ fn move_variants_keep_their_numbers() {
 }
 
 #[test]
-fn recording_variants_keep_their_numbers() {
+fn guard_bucket_and_erasure_variant_indexes_are_stable() {
     let guards = [
         Guard::KeyUnused(String::new()),
         Guard::AtVersion(String::new(), Stamp::default()),

@@ -54,7 +54,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn malformed_arrays_are_rejected() {
+    fn malformed_postgres_arrays_are_rejected() {
         for text in ["", "a", "{a", "{a,}", "{,a}", "{{1},{2}}", "{\"a\"b}", "{\"a}"] {
             assert_eq!(parse(text), None, "{text}");
         }
@@ -63,7 +63,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arrays_round_trip_through_text(elements in prop::collection::vec(prop::option::of(r#"null|[a {},"\\\né]{0,4}"#), 0..4)) {
+        fn postgres_arrays_round_trip_through_text(elements in prop::collection::vec(prop::option::of(r#"null|[a {},"\\\né]{0,4}"#), 0..4)) {
             prop_assert_eq!(parse(&format(&elements)), Some(elements));
         }
     }

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_skip_restarts_and_missing_samples() {
+    fn request_rate_series_skips_restarts_and_missing_samples() {
         let history = history_from_counts([Some(0), Some(100), Some(100), Some(5), None, Some(50), Some(70)]);
         let mean_series = |value| series(&history.intervals(1), NODE, value, mean);
         assert_eq!(
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn load_rates_need_two_increasing_readings() {
+    fn cpu_and_error_rates_require_two_increasing_readings() {
         let reading = |processor_seconds, errors| {
             let load = Some(ProcessLoad { processor_seconds, resident_bytes: None, errors });
             NodeCounters { load, ..NodeCounters::default() }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn history_is_bounded_and_downsampled() {
+    fn metrics_history_is_bounded_and_downsampled() {
         let history = history_from_counts((0..2 * SAMPLES_MAX as u64).map(|count| Some(30 * count)));
         assert_eq!(history.samples.len(), SAMPLES_MAX);
         let rates = series(&history.intervals(0), NODE, |point| Some(point.requests_per_second), mean);

@@ -67,7 +67,7 @@ async fn find_missing(node: &Node, tenant_info: &Tenant) -> MissingData {
     let mut missing = MissingData::default();
     let mut ids = BTreeSet::new();
     for (region, lost) in tenant_info.allowed_regions.iter().zip(futures::future::join_all(calls).await) {
-        ids.extend(lost.ids.into_iter().filter(|id| !control.is_file_abandoned(tenant_info.id, *id)));
+        ids.extend(lost.ids.into_iter().filter(|id| !control.is_file_loss_accepted(tenant_info.id, *id)));
         missing.unchecked_regions.extend((!lost.is_complete).then(|| node.region_name(*region)));
     }
     missing.more_files = ids.len().saturating_sub(FILES_MAX) as u64;

@@ -119,8 +119,9 @@ impl ClusterOverview {
         }));
         let exposure_ms = exposure_by_link(&reports);
         let cluster = self.node.cluster();
-        let late = exposure_ms.iter().filter(|((_, to), age_ms)| **age_ms > EXPOSED_MS_MAX && !self.is_fenced(*to));
-        stuck.extend(late.map(|((group, to), age_ms)| StuckItem {
+        let lagging_links =
+            exposure_ms.iter().filter(|((_, to), age_ms)| **age_ms > EXPOSED_MS_MAX && !self.is_fenced(*to));
+        stuck.extend(lagging_links.map(|((group, to), age_ms)| StuckItem {
             what: format!("group {} in {}", group.name(), self.node.region_name(*to)),
             why: format!("it lacks writes made here {} s ago", age_ms / 1_000),
             since_ms: Some(self.node.world.clock.wall_ms().saturating_sub(*age_ms)),
@@ -318,11 +319,11 @@ impl ClusterOverview {
 
     /// Returns the time at which a leader last received a message from a node.
     fn last_contact_ms(&self, peers: &BTreeMap<NodeId, PeerHealth>, id: NodeId) -> Option<u64> {
-        let leads = peers.values().filter_map(|health| match health {
+        let led_groups = peers.values().filter_map(|health| match health {
             PeerHealth::Reported(report) => Some(&report.led_groups),
             _ => None,
         });
-        let ages = leads.flatten().filter_map(|status| status.ack_age_ms.get(&id));
+        let ages = led_groups.flatten().filter_map(|status| status.ack_age_ms.get(&id));
         ages.min().map(|age_ms| self.node.world.clock.wall_ms().saturating_sub(*age_ms))
     }
 
@@ -417,7 +418,7 @@ fn is_voter(topology: &Topology, node: NodeId) -> bool {
 }
 
 fn node_view(region: &model::cluster::Region, node: &model::cluster::Node, health: Option<&PeerHealth>) -> NodeStatus {
-    let (not_ready, leads) = match health {
+    let (not_ready, led_groups) = match health {
         Some(PeerHealth::Reported(report)) => (report.not_ready.clone(), &report.led_groups[..]),
         _ => (None, &[][..]),
     };
@@ -426,7 +427,7 @@ fn node_view(region: &model::cluster::Region, node: &model::cluster::Node, healt
         region: region.name.clone(),
         answers: !matches!(health, Some(PeerHealth::Unreachable) | None),
         not_ready,
-        leads: leads.iter().filter(|status| status.has_live_leader).map(|status| status.group.name()).collect(),
+        leads: led_groups.iter().filter(|status| status.has_live_leader).map(|status| status.group.name()).collect(),
     }
 }
 

@@ -43,9 +43,9 @@ impl ClusterOverview {
             let is_caught_up =
                 |id: NodeId| id == status.node || status.matched.get(&id).copied().flatten() >= earlier.committed;
             let others = status.voters.iter().filter(|id| **id != local_id);
-            let (current, unavailable): (Vec<NodeId>, _) =
+            let (caught_up, unavailable): (Vec<NodeId>, _) =
                 others.partition(|id| self.is_running(now, **id) && is_caught_up(**id));
-            if status.voters.contains(&local_id) && current.len() <= status.voters.len() / 2 {
+            if status.voters.contains(&local_id) && caught_up.len() <= status.voters.len() / 2 {
                 let unavailable: Vec<String> = unavailable.into_iter().map(|id| self.node.node_name(id)).collect();
                 let reason = match unavailable.is_empty() {
                     true => "it has fewer than three voters".to_owned(),
@@ -60,11 +60,11 @@ impl ClusterOverview {
     /// Returns the status of one of this node's groups, as its leader reports it.
     fn leader_status<'a>(&self, health_by_node: &'a HealthByNode, group: GroupId) -> Option<&'a GroupStatus> {
         let nodes = self.node.topology().nodes_in(self.node.region.id);
-        let leads = health_by_node.iter().filter_map(|(id, health)| match health {
+        let led_groups = health_by_node.iter().filter_map(|(id, health)| match health {
             PeerHealth::Reported(report) if group == GroupId::CONTROL || nodes.contains(id) => Some(&report.led_groups),
             _ => None,
         });
-        leads
+        led_groups
             .flatten()
             .filter(|status| status.group == group && status.has_live_leader)
             .max_by_key(|status| status.term)

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn leftover_secrets_file_is_reported() {
+    fn leftover_bootstrap_secrets_file_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let config = folder.path().join("node.toml");
         assert_eq!(leftover_secrets_warning(&config, None), None);

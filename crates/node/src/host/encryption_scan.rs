@@ -135,11 +135,11 @@ mod tests {
 
     fn write_journal(folder: &Path, files: &FileCipher) {
         let config = BufferConfig { max_bytes: 1 << 20, when_full: OverflowPolicy::Block, sync: SyncPolicy::System };
-        Buffer::open_with(folder, config, files).unwrap().append(&[b"a read".to_vec()]).unwrap();
+        Buffer::open_with_cipher(folder, config, files).unwrap().append(&[b"a read".to_vec()]).unwrap();
     }
 
     #[test]
-    fn scan_checks_content_and_omits_paths() {
+    fn encryption_scan_detects_plaintext_without_revealing_file_paths() {
         let folder = tempfile::tempdir().unwrap();
         let data_dir = folder.path();
         write(data_dir, "log/LOG", b"messages of the database");

@@ -94,10 +94,10 @@ async fn operate_gate(node: &Node, gate: &Gate, exposures: &[String]) {
     // Strict mode may have been turned on while this node was down. Without a majority, its own state counts.
     let _ = node.confirmed_now_ms().await;
     loop {
-        let passage = required_passage(node);
-        if passage != gate.state() {
-            gate.set(passage);
-            for exposure in exposures.iter().filter(|_| passage == ExposureGateState::Closed) {
+        let required_state = required_gate_state(node);
+        if required_state != gate.state() {
+            gate.set(required_state);
+            for exposure in exposures.iter().filter(|_| required_state == ExposureGateState::Closed) {
                 tracing::error!("strict mode refuses {exposure}");
             }
         }
@@ -107,7 +107,7 @@ async fn operate_gate(node: &Node, gate: &Gate, exposures: &[String]) {
     }
 }
 
-fn required_passage(node: &Node) -> ExposureGateState {
+fn required_gate_state(node: &Node) -> ExposureGateState {
     let control = node.control();
     match control.is_strict(TenantId::PLATFORM) {
         true => ExposureGateState::Closed,
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn exposures_name_their_config_key() {
+    fn unprotected_listeners_and_sinks_are_reported_by_config_key() {
         let sections = "[telemetry]\notlp = 'https://traces.example:4317'\n[detection]\nsyslog_udp = '0.0.0.0:514'\n\
                         [backup]\nto = 's3://b'\nrecipients = []\nbucket = { endpoint = 'http://127.example' }";
         let expected = ["metrics.token", "telemetry.otlp", "backup.bucket.endpoint", "detection.syslog_udp"];
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn loopback_and_authenticated_tls_are_not_exposed() {
+    fn exposure_check_accepts_loopback_and_authenticated_tls() {
         let local = "[telemetry]\notlp = 'http://localhost:4317'\n[detection]\nsyslog_tcp = '[::1]:514'\n\
                      [backup]\nto = 's3://b'\nrecipients = []\nbucket = { endpoint = 'http://[::1]:9000' }";
         assert_eq!(exposure_keys("127.0.0.1:7402", local, ""), [""; 0]);

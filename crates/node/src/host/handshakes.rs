@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn modern_tls_server_rejects_weak_offers() {
+    async fn weak_tls_probe_finds_nothing_on_modern_server() {
         let authority =
             transport::CertificateAuthority::create_offline("mesh", 1_800_000_000_000, &SystemEntropy).unwrap();
         let issued = authority.issue_api_server(&[], &[], 1_800_000_000_000, &SystemEntropy).unwrap();
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn permissive_server_fails_and_silent_server_errors() {
+    async fn weak_tls_probe_reports_permissive_and_silent_servers() {
         let always_respond = async |mut stream: TcpStream| {
             let _ = stream.write_all(&[HANDSHAKE]).await;
             let _ = stream.read_to_end(&mut Vec::new()).await;

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn weak_kernel_setting_and_hot_sensor_fail() {
+    fn hardening_checks_detect_weak_kernel_setting_and_hot_sensor() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
         assert!(check_kernel(root).is_err());

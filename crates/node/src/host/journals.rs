@@ -16,14 +16,14 @@ const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub struct DiskJournalStore {
     pub folder: PathBuf,
     /// The encryption of its files.
-    pub files: FileCipher,
+    pub cipher: FileCipher,
 }
 
 impl JournalStore for DiskJournalStore {
     fn open(&self, group: GroupId) -> io::Result<Box<dyn Journal>> {
         let config =
             BufferConfig { max_bytes: JOURNAL_BYTES_MAX, when_full: OverflowPolicy::Block, sync: SyncPolicy::System };
-        let buffer = Buffer::open_with(&self.folder.join(group.get().to_string()), config, &self.files)?;
+        let buffer = Buffer::open_with_cipher(&self.folder.join(group.get().to_string()), config, &self.cipher)?;
         let first_sequence = buffer.next_sequence() - buffer.unconfirmed_count();
         Ok(Box::new(DiskJournal { buffer, first_sequence }))
     }
@@ -71,9 +71,9 @@ mod tests {
     use replica::audit_log::journal::MemoryJournalStore;
 
     #[tokio::test]
-    async fn records_survive_reopening_until_removed() {
+    async fn journal_records_survive_reopening_until_removed() {
         let folder = tempfile::tempdir().unwrap();
-        let disk = DiskJournalStore { folder: folder.path().into(), files: FileCipher::plain() };
+        let disk = DiskJournalStore { folder: folder.path().into(), cipher: FileCipher::plain() };
         let memory = MemoryJournalStore::default();
         for journals in [&disk as &dyn JournalStore, &memory] {
             let open = || journals.open(GroupId::new(1)).unwrap();

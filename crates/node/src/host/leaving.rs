@@ -105,13 +105,13 @@ pub(super) async fn wait_for_removal(node: &Node) {
 pub(super) async fn leave(
     running: RunningNode,
     data_dir: &Path,
-    files: FileCipher,
+    cipher: FileCipher,
     signals: &mut StopSignals,
 ) -> anyhow::Result<()> {
     let node = Arc::clone(&running.node);
     let folder = data_dir.to_owned();
     topology::leave::flush(&node).await;
-    let marker = on_blocking_thread(move || destroy_keys(&folder, &files)).await??;
+    let marker = on_blocking_thread(move || destroy_keys(&folder, &cipher)).await??;
     let reported = tokio::select! {
         biased;
         () = signals.next() => Ok(()),
@@ -134,7 +134,7 @@ pub async fn resume_removal(config: &Config, described: &Cluster) -> anyhow::Res
     let (_, member) = described.node_by_name(&config.node).context("this node is not in the cluster")?;
     let stored = StoredTopology::read(data_dir, described)?;
     let is_evicted = stored.topology.former_nodes.contains_key(&member.id);
-    let files = match marker {
+    let cipher = match marker {
         Some(marker) if marker.is_recorded => {
             finish_removal(config).await?;
             return Err(RemovedError::Recorded(config.node.clone()).into());
@@ -146,7 +146,7 @@ pub async fn resume_removal(config: &Config, described: &Cluster) -> anyhow::Res
         }
         None => return Ok(false),
     };
-    let marker = destroy_keys(data_dir, &files.unwrap_or_default())?;
+    let marker = destroy_keys(data_dir, &cipher.unwrap_or_default())?;
     if is_evicted {
         RemovalMarker { is_recorded: true, ..marker }.write(data_dir)?;
     } else {
@@ -162,13 +162,13 @@ pub async fn resume_removal(config: &Config, described: &Cluster) -> anyhow::Res
 }
 
 /// Writes the marker unless there is one, and overwrites the store key and the keys of tenants. Blocks.
-fn destroy_keys(data_dir: &Path, files: &FileCipher) -> anyhow::Result<RemovalMarker> {
+fn destroy_keys(data_dir: &Path, cipher: &FileCipher) -> anyhow::Result<RemovalMarker> {
     // A rotation that is still running would write the store key again.
     let _lock = key_file::lock(data_dir)?;
     let tenant_keys = list_entries(&archive::keys::folder(&data_dir.join(siem::search::archiver::FOLDER)))?;
     let marker = match RemovalMarker::read(data_dir)? {
         Some(marker) => marker,
-        None => RemovalMarker { keys: key_names(data_dir, files, &tenant_keys), is_recorded: false },
+        None => RemovalMarker { keys: key_names(data_dir, cipher, &tenant_keys), is_recorded: false },
     };
     marker.write(data_dir)?;
     for path in tenant_keys.iter().chain([&data_dir.join(key_file::FILE_NAME)]) {
@@ -180,8 +180,8 @@ fn destroy_keys(data_dir: &Path, files: &FileCipher) -> anyhow::Result<RemovalMa
 
 /// Returns the names of the keys. The list is empty unless destroying the keys makes all data unreadable, so that the
 /// record of the removal does not overstate what was erased.
-fn key_names(data_dir: &Path, files: &FileCipher, tenant_keys: &[PathBuf]) -> Vec<String> {
-    let Some(key) = files.key() else { return Vec::new() };
+fn key_names(data_dir: &Path, cipher: &FileCipher, tenant_keys: &[PathBuf]) -> Vec<String> {
+    let Some(key) = cipher.key() else { return Vec::new() };
     if let Ok(Err(finding)) = encryption_scan::scan(data_dir) {
         tracing::warn!("{finding}: destroy this disk, and record that");
         return Vec::new();
@@ -257,23 +257,23 @@ mod tests {
     use keyring::Secret;
 
     #[test]
-    fn destroyed_keys_are_zeroed_and_names_retained() {
+    fn node_removal_zeroes_keys_and_keeps_their_names() {
         let folder = tempfile::tempdir().unwrap();
         let elsewhere = tempfile::tempdir().unwrap();
         let data_dir = folder.path();
         let root = RootKey::new(Secret::from_bytes([1; 32]));
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let (_, key) = KeyFile::create(data_dir, &root, &entropy).unwrap();
-        let files = FileCipher::encrypted(key.clone());
+        let cipher = FileCipher::encrypted(key.clone());
         let tenant_key = data_dir.join("archive/keys/acme");
         std::fs::create_dir_all(data_dir.join("archive/keys")).unwrap();
-        files.generate_tenant_key(&tenant_key).unwrap();
+        cipher.generate_tenant_key(&tenant_key).unwrap();
         std::fs::write(data_dir.join(stored_topology::FILE), "peers").unwrap();
         // A hard link keeps the file's blocks readable after its deletion.
         let blocks = elsewhere.path().join("blocks");
         std::fs::hard_link(data_dir.join(key_file::FILE_NAME), &blocks).unwrap();
 
-        let keys = destroy_keys(data_dir, &files).unwrap().keys;
+        let keys = destroy_keys(data_dir, &cipher).unwrap().keys;
         assert_eq!((keys.len(), &keys[0]), (3, &format!("store key {}", key.id())));
         assert!(!tenant_key.exists() && KeyFile::read(data_dir).unwrap().is_none());
         assert!(std::fs::read(blocks).unwrap().iter().all(|byte| *byte == 0));
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn plaintext_files_prevent_key_destruction_claim() {
+    fn node_removal_reports_no_destroyed_keys_if_plaintext_remains() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("log")).unwrap();
         std::fs::write(folder.path().join("log/000004.sst"), "rows from before the encryption").unwrap();

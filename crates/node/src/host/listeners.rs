@@ -95,7 +95,7 @@ pub(crate) async fn run(
                 let _ =
                     continuity::publish_node_report(&node, name_listeners(&configured, &actual), &backups.objectives())
                         .await;
-                compare(&configured, &actual, is_strict)
+                check_listeners(&configured, &actual, is_strict)
             }
             Err(error) => Err(format!("the sockets cannot be read from /proc/self: {error}")),
         };
@@ -120,7 +120,7 @@ fn name_listeners(configured: &[ConfiguredListener], actual: &BTreeSet<Socket>) 
 
 /// Compares the actual sockets with the configured listeners. Tenants see the finding, so it names ports but no
 /// addresses.
-fn compare(configured: &[ConfiguredListener], actual: &BTreeSet<Socket>, is_strict: bool) -> CheckOutcome {
+fn check_listeners(configured: &[ConfiguredListener], actual: &BTreeSet<Socket>, is_strict: bool) -> CheckOutcome {
     let expected: Vec<&ConfiguredListener> =
         configured.iter().filter(|listener| !(listener.is_exposed && is_strict)).collect();
     let extra = actual.iter().filter(|socket| !expected.iter().any(|listener| listener.matches(socket)));
@@ -170,7 +170,7 @@ pub(super) fn check_machine_ports(allowed: &[Port]) -> io::Result<CheckOutcome> 
 }
 
 /// Returns the listening sockets whose inodes `includes_inode` selects.
-fn read_sockets(is_wanted: &dyn Fn(&str) -> bool) -> io::Result<BTreeSet<Socket>> {
+fn read_sockets(includes_inode: &dyn Fn(&str) -> bool) -> io::Result<BTreeSet<Socket>> {
     let mut listening = BTreeSet::new();
     for (name, protocol, state) in SOCKET_TABLES {
         let table = match std::fs::read_to_string(format!("/proc/self/net/{name}")) {
@@ -178,17 +178,17 @@ fn read_sockets(is_wanted: &dyn Fn(&str) -> bool) -> io::Result<BTreeSet<Socket>
             Err(error) if error.kind() == io::ErrorKind::NotFound && name.ends_with('6') => continue,
             table => table?,
         };
-        let addresses = table.lines().filter_map(|line| parse_local_address(line, state, is_wanted));
+        let addresses = table.lines().filter_map(|line| parse_local_address(line, state, includes_inode));
         listening.extend(addresses.map(|address| (protocol, address)));
     }
     Ok(listening)
 }
 
 /// Returns the local address in a line of a table, if the socket is in this state and has a wanted inode.
-fn parse_local_address(line: &str, state: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<SocketAddr> {
+fn parse_local_address(line: &str, state: &str, includes_inode: &dyn Fn(&str) -> bool) -> Option<SocketAddr> {
     let columns: Vec<&str> = line.split_whitespace().take(10).collect();
     let &[_, local, _, actual_state, _, _, _, _, _, inode] = columns.as_slice() else { return None };
-    if actual_state != state || !is_wanted(inode) {
+    if actual_state != state || !includes_inode(inode) {
         return None;
     }
     let (ip, port) = local.split_once(':')?;
@@ -211,7 +211,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream, UdpSocket};
 
     #[test]
-    fn process_sockets_include_listeners_only() {
+    fn process_socket_list_contains_only_listening_sockets() {
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(tcp.local_addr().unwrap()).unwrap();
@@ -224,14 +224,14 @@ mod tests {
     }
 
     #[test]
-    fn extra_or_missing_socket_fails() {
+    fn listener_check_reports_unexpected_and_missing_sockets() {
         let tcp = |address: &str| (Protocol::Tcp, address.parse::<SocketAddr>().unwrap());
         let configured = [
             ConfiguredListener { service: "api".into(), socket: tcp("10.0.0.1:7401"), is_exposed: false },
             ConfiguredListener { service: "sources.a".into(), socket: tcp("0.0.0.0:514"), is_exposed: true },
         ];
         let check = |actual: &[&str], is_strict: bool| {
-            compare(&configured, &actual.iter().map(|address| tcp(address)).collect(), is_strict)
+            check_listeners(&configured, &actual.iter().map(|address| tcp(address)).collect(), is_strict)
         };
         assert_eq!(check(&["10.0.0.1:7401"], true).unwrap(), "listens only as configured: api tcp/7401");
         assert_eq!(check(&["10.0.0.1:7401"], false).unwrap_err(), "sources.a does not listen on tcp/514");
@@ -243,7 +243,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_addresses_never_panic(local in "[0-9A-F:]{0,40}|\\PC{0,40}") {
+        fn socket_table_parser_never_panics_on_arbitrary_addresses(local in "[0-9A-F:]{0,40}|\\PC{0,40}") {
             let _ = parse_local_address(&format!("0: {local} 0:0 0A 0:0 0:0 0 0 0 7"), "0A", &|_| true);
         }
     }

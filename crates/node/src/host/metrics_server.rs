@@ -136,11 +136,11 @@ impl MetricsServer {
             _ => ("404 Not Found", "text/plain", "try /metrics, /healthz, /readyz, /serving or /stoppable\n".into()),
         };
         let challenge = if status == UNAUTHORIZED { "WWW-Authenticate: Bearer\r\n" } else { "" };
-        let head = format!(
+        let response_headers = format!(
             "HTTP/1.1 {status}\r\n{challenge}Content-Type: {content_type}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
             body.len()
         );
-        stream.write_all(head.as_bytes()).await?;
+        stream.write_all(response_headers.as_bytes()).await?;
         stream.write_all(body.as_bytes()).await?;
         stream.shutdown().await
     }
@@ -187,8 +187,10 @@ impl MetricsServer {
 
 /// Returns the warning lines of a readiness response. Failed pipeline components are an error for `/readyz`, but only a
 /// warning for `/serving`: they may fail on all nodes at once, which must not take every pod out of service.
-fn readiness_warnings(path: &[u8], clock: Option<String>, down: &[Arc<str>]) -> Result<String, String> {
-    match (!down.is_empty()).then(|| format!("not running in the pipeline: {}", down.join(", "))) {
+fn readiness_warnings(path: &[u8], clock: Option<String>, failed_components: &[Arc<str>]) -> Result<String, String> {
+    match (!failed_components.is_empty())
+        .then(|| format!("not running in the pipeline: {}", failed_components.join(", ")))
+    {
         Some(error) if path == READY_PATH => Err(error),
         error => Ok(clock.into_iter().chain(error).map(|line| line + "\n").collect()),
     }
@@ -199,11 +201,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_component_blocks_readiness_not_serving() {
-        let down = ["lake".into()];
+    fn failed_pipeline_component_fails_readyz_but_not_serving_endpoint() {
+        let failed_components = ["lake".into()];
         let error = "not running in the pipeline: lake";
-        assert_eq!(readiness_warnings(SERVING_PATH, None, &down), Ok(format!("{error}\n")));
-        assert_eq!(readiness_warnings(READY_PATH, None, &down), Err(error.into()));
+        assert_eq!(readiness_warnings(SERVING_PATH, None, &failed_components), Ok(format!("{error}\n")));
+        assert_eq!(readiness_warnings(READY_PATH, None, &failed_components), Err(error.into()));
         assert_eq!(readiness_warnings(READY_PATH, None, &[]), Ok(String::new()));
     }
 }

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_lasting_silence_is_logged() {
+    async fn unresponsive_node_is_logged_only_after_lasting_silence() {
         let mut silence = SilenceTracker::default();
         let mut check = |silent: Option<&[u64]>| {
             silence.check(silent.map(|ids| ids.iter().copied().collect()), |_| true, u64::to_string, "node");

@@ -314,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_aead_forward_secret_suites_are_modern() {
+    fn modern_cipher_suites_require_aead_and_forward_secrecy() {
         let suites = rustls::crypto::aws_lc_rs::default_provider().cipher_suites;
         assert!(suites.iter().all(|suite| is_modern_suite(&format!("{:?}", suite.suite()))));
         assert!(

@@ -185,9 +185,9 @@ impl PreparedStart {
     pub fn dry_run(&mut self) -> anyhow::Result<()> {
         let addresses = self.check_pipeline()?;
         self.warnings.extend(telemetry::check(&self.config.telemetry)?);
-        let files =
+        let cipher =
             data_keys::open_existing(&self.config.data, self.root_key.as_ref(), &system_entropy())?.unwrap_or_default();
-        let inspected = storage::rocks::check_directory(&self.config.data, &files);
+        let inspected = storage::rocks::check_directory(&self.config.data, &cipher);
         let is_running = matches!(inspected, Err(OpenError::InUse));
         if !is_running {
             inspected.map_err(|error| open_error(&self.config.data, error))?;

@@ -50,13 +50,11 @@ pub(crate) fn read_report(data_dir: &Path) -> Option<RestoreReport> {
 
 /// Records at the first start after a restore that the region was restored.
 pub(crate) async fn audit_restore(node: Arc<Node>, data_dir: PathBuf) {
-    let Some(RestoreReport { number, point_in_time_ms: moment_ms, notes, had_private_key, .. }) =
-        read_report(&data_dir)
-    else {
+    let Some(RestoreReport { number, point_in_time_ms, notes, had_private_key, .. }) = read_report(&data_dir) else {
         return;
     };
     let incarnation = node.region.incarnation;
-    let values = serde_json::json!({"number": number, "moment_ms": moment_ms, "incarnation": incarnation, "notes": notes,
+    let values = serde_json::json!({"number": number, "moment_ms": point_in_time_ms, "incarnation": incarnation, "notes": notes,
         "private_key_on_node": had_private_key});
     while write_audit_entry(&node, audit::Action::BackupRestore, Some(values.to_string()), None).await.is_err() {
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -141,12 +139,12 @@ impl RegionRestore<'_> {
         let marker = config.data.join(RESTORING_MARKER);
         prepare_folder(data_dir, &format!("{} {:?}", chain.last.digest(), source.at_ms))?;
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-        let files = data_keys::open_or_create(config, data_keys::read_root_key(config)?.as_ref(), &entropy)?;
-        let engine = RocksEngine::open(data_dir, RocksOptions { cipher: files.clone(), ..RocksOptions::default() })?;
+        let cipher = data_keys::open_or_create(config, data_keys::read_root_key(config)?.as_ref(), &entropy)?;
+        let engine = RocksEngine::open(data_dir, RocksOptions { cipher: cipher.clone(), ..RocksOptions::default() })?;
         let archive = chain
             .archive
             .is_some()
-            .then(|| LocalArchive::open_with(&data_dir.join(siem::search::archiver::FOLDER), &files));
+            .then(|| LocalArchive::open_with(&data_dir.join(siem::search::archiver::FOLDER), &cipher));
         let archive = archive.transpose()?.map(Arc::new);
         let now_ms = SystemClock::new().wall_ms();
         let target = RestoreTarget {
@@ -160,7 +158,7 @@ impl RegionRestore<'_> {
         let report = region::rebuild(source, chain, &target, progress)?;
         let mut report = RestoreReport { had_private_key: has_private_key, ..report };
         if let Some(buckets) = RestoredBuckets::find(source, chain, &engine)? {
-            ensure!(files.key().is_some() || !buckets.has_recordings(), NO_ROOT_KEY);
+            ensure!(cipher.key().is_some() || !buckets.has_recordings(), NO_ROOT_KEY);
             let disk = open_blobs(config)?;
             // A trial must not touch the objects of its original.
             let storage = config.object_storage.as_ref().filter(|_| !is_trial);

@@ -100,8 +100,8 @@ async fn serve(mut prepared: PreparedStart, gate: Gate, runtimes: NodeRuntimes) 
         bail!("keys.root: {reason}: move it to another disk, or name a command");
     }
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-    let files = data_keys::open_or_create(&prepared.config, prepared.root_key.as_ref(), &entropy)?;
-    let engine = open_engine(&prepared, &files)?;
+    let cipher = data_keys::open_or_create(&prepared.config, prepared.root_key.as_ref(), &entropy)?;
+    let engine = open_engine(&prepared, &cipher)?;
     let rocks = Arc::clone(&engine);
     // The engine has locked the data folder by now, so no other node is writing blobs there.
     let blobs = s3_server::open_blobs(&prepared.config)?;
@@ -136,16 +136,16 @@ async fn serve(mut prepared: PreparedStart, gate: Gate, runtimes: NodeRuntimes) 
         prepared.cluster =
             stored_topology::current_cluster(&known_topology.get(), &prepared.cluster, &prepared.config.node)?;
     }
-    if files.key().is_none() && (is_joining || has_lost_disk) {
+    if cipher.key().is_none() && (is_joining || has_lost_disk) {
         s3_server::ensure_no_buckets(&*link, &known_topology.get(), local_id).await?;
     }
     link.run_bulk_on(s3_runtime.clone());
     let world =
         World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (rules_sender, rules) = watch::channel(std::mem::take(&mut prepared.rules));
-    let addresses = Arc::<CountryLookup>::default();
+    let country_lookup = Arc::<CountryLookup>::default();
     let clock = Arc::clone(&world.clock);
-    let start = start_parameters(&mut prepared, &known_topology, world, &addresses, rules, &files, blobs);
+    let start = start_parameters(&mut prepared, &known_topology, world, &country_lookup, rules, &cipher, blobs);
     let (stop, stopped) = watch::channel(false);
     let wait_for_stop = |mut stopped: watch::Receiver<bool>| async move {
         let _ = stopped.wait_for(|stopped| *stopped).await;
@@ -195,7 +195,7 @@ async fn serve(mut prepared: PreparedStart, gate: Gate, runtimes: NodeRuntimes) 
     if is_removed {
         server.set_starting_message("this node is being removed".into());
         topology::leave::wait_for_removal(&node).await;
-        return leaving::leave(running, &config.data, files, &mut signals).await;
+        return leaving::leave(running, &config.data, cipher, &mut signals).await;
     }
     tokio::select! {
         biased;
@@ -218,7 +218,7 @@ async fn serve(mut prepared: PreparedStart, gate: Gate, runtimes: NodeRuntimes) 
     let folders = archiver::ArchiveFolders {
         data: &config.data,
         blobs: config.data.join(super::folders::RECORDINGS),
-        encryption: &files,
+        encryption: &cipher,
     };
     topics.open_archive(&config.archive, Some(folders), Default::default()).await.context("the archive of events")?;
     let since_confirmation = super::last_contact::elapsed(&config.data, node.world.clock.wall_ms());
@@ -240,8 +240,8 @@ async fn serve(mut prepared: PreparedStart, gate: Gate, runtimes: NodeRuntimes) 
     // The event pipeline. Its sinks are opened now, and its sources start last.
     let intake = Intake::load(
         &settings_follower.effective_config.borrow().detection,
-        (&config.data, &files),
-        addresses,
+        (&config.data, &cipher),
+        country_lookup,
         &clock,
         &gate,
     )?;
@@ -249,7 +249,7 @@ async fn serve(mut prepared: PreparedStart, gate: Gate, runtimes: NodeRuntimes) 
     tracing::info!(node = %config.node, api = %listen_addresses.api, metrics = %listen_addresses.metrics, link = %listen_addresses.link, "started");
     let mut tasks = JoinSet::new();
     tasks.spawn_on(archiver::run(Arc::clone(&topics.search)), &node.world.background);
-    node.metrics.encrypted.set(if files.key().is_some() { 1.0 } else { 0.0 });
+    node.metrics.encrypted.set(if cipher.key().is_some() { 1.0 } else { 0.0 });
     tasks.spawn(data_keys::encrypt_existing_data(Arc::clone(&rocks), Arc::clone(&node), Arc::clone(&topics.search)));
     tasks.spawn(tasks::measure_keyspaces(Arc::clone(&rocks), Arc::clone(&node)));
     tasks.spawn(tasks::reclaim_space(Arc::clone(&rocks), Arc::clone(&node)));
@@ -259,7 +259,7 @@ async fn serve(mut prepared: PreparedStart, gate: Gate, runtimes: NodeRuntimes) 
             node: Arc::clone(&node),
             search: Arc::clone(&topics.search),
             engine: rocks,
-            files: files.clone(),
+            cipher: cipher.clone(),
             config: config.clone(),
         }
         .run(),
@@ -274,7 +274,7 @@ async fn serve(mut prepared: PreparedStart, gate: Gate, runtimes: NodeRuntimes) 
         link: Arc::clone(&link),
         api_address: api.local_addr().with_context(api_context)?,
         certificate: Arc::clone(&certificate),
-        has_key: files.key().is_some(),
+        has_key: cipher.key().is_some(),
         recordings: Arc::clone(&topics.recordings),
         addresses: listen_addresses,
         topologies: intake.topologies(),
@@ -395,7 +395,7 @@ async fn serve(mut prepared: PreparedStart, gate: Gate, runtimes: NodeRuntimes) 
     tasks.shutdown().await;
     release_task.shutdown().await;
     if is_removed {
-        return leaving::leave(running, &config.data, files, &mut signals).await;
+        return leaving::leave(running, &config.data, cipher, &mut signals).await;
     }
     folders::try_update_list(&config.data);
     peer_tasks.shutdown().await;
@@ -416,9 +416,9 @@ fn start_parameters(
     prepared: &mut PreparedStart,
     known_topology: &KnownTopology,
     world: World,
-    addresses: &Arc<CountryLookup>,
+    country_lookup: &Arc<CountryLookup>,
     rules: watch::Receiver<RuleSnapshot>,
-    files: &FileCipher,
+    cipher: &FileCipher,
     blobs: Arc<dyn blobs::files::Files>,
 ) -> StartParams {
     let config = &prepared.config;
@@ -437,17 +437,17 @@ fn start_parameters(
         },
         audit_key: prepared.audit_key.clone(),
         settings: TopicSettings {
-            session_ms: u64::from(config.sessions.lifetime_minutes) * 60_000,
+            session_lifetime_ms: u64::from(config.sessions.lifetime_minutes) * 60_000,
             password_cost: identity::password::HashCost::Standard,
             rules,
-            addresses: Some(Arc::clone(addresses)),
+            country_lookup: Some(Arc::clone(country_lookup)),
             sinks: Vec::new(),
             backup: prepared.backup.clone(),
             blobs: Some(blobs),
-            has_root_key: files.key().is_some(),
+            has_root_key: cipher.key().is_some(),
             data_dir: Some(config.data.clone()),
         },
-        journals: Arc::new(DiskJournalStore { folder: config.data.join("reads"), files: files.clone() }),
+        journals: Arc::new(DiskJournalStore { folder: config.data.join("reads"), cipher: cipher.clone() }),
         disk: disk_state(config, &cluster, &prepared.folder_state),
         // A strict cluster is set up by a task of its own, which turns strict mode on first.
         bootstrap: prepared
@@ -481,11 +481,11 @@ fn disk_state(config: &Config, cluster: &Arc<Cluster>, folder_state: &FolderStat
     }
 }
 
-fn open_engine(prepared: &PreparedStart, files: &FileCipher) -> anyhow::Result<Arc<RocksEngine>> {
+fn open_engine(prepared: &PreparedStart, cipher: &FileCipher) -> anyhow::Result<Arc<RocksEngine>> {
     let data_dir = &prepared.config.data;
     let open_files_max = open_files_max(prepared.cluster.groups);
     let cache_bytes = prepared.config.storage.cache_bytes;
-    let options = RocksOptions { cipher: files.clone(), open_files_max, cache_bytes, ..RocksOptions::default() };
+    let options = RocksOptions { cipher: cipher.clone(), open_files_max, cache_bytes, ..RocksOptions::default() };
     let engine = RocksEngine::open(data_dir, options).map_err(|error| open_error(data_dir, error))?;
     if let StartMode::Existing(StoredLabel::NodeName(_)) = prepared.folder_state.mode {
         check_group_count(data_dir, prepared.cluster.groups, &*engine.log())?;

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn token_is_accepted_only_over_tls() {
+    fn metrics_token_is_accepted_only_over_tls() {
         let access = ScrapeAccess::BearerToken(blake3::hash(b"sixteen+bytes/or=more"));
         assert_eq!(refusal_status(&access, "Authorization: Bearer sixteen+bytes/or=more", true), None);
         assert_eq!(refusal_status(&access, "authorization:bearer  sixteen+bytes/or=more ", true), None);
@@ -86,9 +86,10 @@ mod tests {
     }
 
     #[test]
-    fn exposed_metrics_need_open_gate() {
-        let status_with = |passage| refusal_status(&ScrapeAccess::Exposed(Gate::new(passage)), "Accept: */*", true);
-        let passages = [ExposureGateState::Open, ExposureGateState::Undecided, ExposureGateState::Closed];
-        assert_eq!(passages.map(status_with), [None, Some(UNAVAILABLE), Some(FORBIDDEN)]);
+    fn unauthenticated_metrics_are_served_only_while_gate_is_open() {
+        let status_with =
+            |gate_state| refusal_status(&ScrapeAccess::Exposed(Gate::new(gate_state)), "Accept: */*", true);
+        let gate_states = [ExposureGateState::Open, ExposureGateState::Undecided, ExposureGateState::Closed];
+        assert_eq!(gate_states.map(status_with), [None, Some(UNAVAILABLE), Some(FORBIDDEN)]);
     }
 }

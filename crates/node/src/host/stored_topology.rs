@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn only_own_address_comes_from_description() {
+    fn adopted_node_takes_only_its_own_address_from_cluster_file() {
         let topology = adopted_topology(&[1, 2, 3]);
         let mut described = cluster_with_ports(&[8, 9]);
         described.regions[0].incarnation = 4;

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn request_without_node_fails_and_removes_socket() {
+    async fn user_recovery_without_running_node_fails_and_removes_socket() {
         let parent = tempfile::tempdir().unwrap();
         let data_dir = parent.path().join("d".repeat(200));
         let missing = request(&data_dir, "ada", "unused").await.unwrap_err().to_string();

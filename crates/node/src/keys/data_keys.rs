@@ -58,8 +58,8 @@ pub(crate) fn open_or_create(
     entropy: &Arc<dyn Entropy>,
 ) -> anyhow::Result<FileCipher> {
     let (data_dir, Some(root_key)) = (&config.data, root_key) else { return Ok(FileCipher::plain()) };
-    let files = if let Some(files) = open_existing(data_dir, Some(root_key), entropy)? {
-        files
+    let cipher = if let Some(cipher) = open_existing(data_dir, Some(root_key), entropy)? {
+        cipher
     } else {
         let (_, key) = KeyFile::create(data_dir, root_key, entropy)?;
         tracing::info!(root_key = root_key.id(), "this node's data is encrypted from now on");
@@ -68,7 +68,7 @@ pub(crate) fn open_or_create(
     if let Err(error) = store_root_key_path(config) {
         tracing::warn!(%error, "commands that take --data may not find the root key");
     }
-    Ok(files)
+    Ok(cipher)
 }
 
 /// Stores the root key's path, for commands that know only the data folder. It may have moved since the last start.

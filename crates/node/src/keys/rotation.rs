@@ -45,7 +45,7 @@ pub(crate) struct KeyRotator {
     pub(crate) node: Arc<Node>,
     pub(crate) search: Arc<Search>,
     pub(crate) engine: Arc<RocksEngine>,
-    pub(crate) files: FileCipher,
+    pub(crate) cipher: FileCipher,
     pub(crate) config: Config,
 }
 
@@ -118,7 +118,7 @@ impl KeyRotator {
         let control = self.node.control();
         let latest = control.rotations.values().rfind(|rotation| rotation.destroys);
         latest.is_none_or(|latest| latest.at_ms + DESTROY_INTERVAL_MS <= self.node.world.clock.wall_ms())
-            && (!control.erasures_with_keys().is_empty() || control.is_repetition_due())
+            && (!control.erasures_awaiting_key_destruction().is_empty() || control.is_repetition_due())
     }
 
     /// Removes everything that the region has deleted until now from this node's databases.
@@ -191,7 +191,7 @@ impl KeyRotator {
 
     /// Replaces the store key, if there is one.
     fn rotate(&self) -> anyhow::Result<Option<RotationResult>> {
-        let (Some(key), data_dir) = (self.files.key(), &self.config.data) else { return Ok(None) };
+        let (Some(key), data_dir) = (self.cipher.key(), &self.config.data) else { return Ok(None) };
         let _lock = key_file::lock(data_dir)?;
         // Read again, because it may have been replaced since the start.
         let root_key = read_root_key(&self.config)?.context("there is no root key")?;

@@ -102,14 +102,14 @@ mod tests {
     }
 
     #[test]
-    fn node_rejoins_group_with_leader() {
+    fn node_with_lost_disk_rejoins_group_that_has_leader() {
         let leader = MemberStatus { is_led: true, voters: node_ids(1..=3), ..MemberStatus::default() };
         let reported = BTreeMap::from([(NodeId::new(2), leader)]);
         assert_eq!(plan_rejoin(NodeId::new(1), &node_ids(2..=3), &reported), RejoinPlan::Rejoin);
     }
 
     #[test]
-    fn losing_half_needs_one_lender() {
+    fn rejoin_after_losing_half_the_voters_lends_one_vote() {
         assert_eq!(
             plans_for(6, &[1, 2, 3], &[4, 5, 6]),
             [RejoinPlan::LendVote, RejoinPlan::OthersLend, RejoinPlan::OthersLend]
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_majority_uses_fewest_lenders() {
+    fn rejoin_after_lost_majority_lends_fewest_possible_votes() {
         assert_eq!(
             plans_for(4, &[4], &[1, 2, 3]),
             [RejoinPlan::LendVote, RejoinPlan::LendVote, RejoinPlan::OthersLend]
@@ -130,18 +130,18 @@ mod tests {
     }
 
     #[test]
-    fn silent_voter_blocks_lending() {
+    fn rejoin_waits_for_unresponsive_voter_before_lending_votes() {
         assert_eq!(plans_for(6, &[1, 2], &[4, 5, 6]), vec![RejoinPlan::WaitFor(node_ids([3])); 3]);
         assert_eq!(plans_for(3, &[], &[1, 2]), vec![RejoinPlan::WaitFor(node_ids([3])); 2]);
     }
 
     #[test]
-    fn leaderless_majority_awaits_election() {
+    fn rejoin_waits_for_election_when_majority_kept_logs() {
         assert_eq!(plans_for(3, &[1, 2], &[3]), [RejoinPlan::AwaitElection]);
     }
 
     #[test]
-    fn plan_waits_for_starting_survivor() {
+    fn rejoin_waits_for_surviving_node_that_is_still_starting() {
         let reported = BTreeMap::from([(NodeId::new(2), MemberStatus::default())]);
         assert_eq!(plan_rejoin(NodeId::new(1), &node_ids([2]), &reported), RejoinPlan::WaitFor(node_ids([2])));
     }
@@ -154,7 +154,7 @@ mod tests {
 
     /// Empty logs and kept logs together are just a majority, so no leader is elected without all of them.
     #[test]
-    fn lent_majority_needs_every_survivor() {
+    fn rejoin_majority_with_lent_votes_requires_every_surviving_voter() {
         for count in 1..=9_u64 {
             for intact_count in 1..=count {
                 let (intact, lost): (Vec<u64>, Vec<u64>) = (1..=count).partition(|id| *id <= intact_count);

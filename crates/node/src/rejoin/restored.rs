@@ -68,7 +68,7 @@ impl Rejoiner {
                 !erasure.regions.contains_key(&self.region.id) && control_state.is_fenced(*id, self.region.id);
             if is_started
                 || erasure.is_in_backups(self.region.id, restored.full_ms)
-                    && !defect.has(machine::defects::ERASED_RETURNS)
+                    && !defect.has(machine::defects::ERASURE_NOT_RESTARTED)
             {
                 self.erase_again(control, *id).await;
             }

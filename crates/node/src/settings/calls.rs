@@ -47,12 +47,12 @@ impl Call for ReadLocalSettings {
     type Response = Result<LocalSettings, String>;
 }
 
-pub(crate) fn register(calls: &mut CallRegistry, topic: &Arc<SettingsService>) {
-    calls.register(topic, |topic, _: Peer, ReadAppliedSettings| async move { topic.applied_settings() });
-    calls.register(topic, |topic, _: Peer, CheckSettings(packed)| async move {
+pub(crate) fn register(calls: &mut CallRegistry, service: &Arc<SettingsService>) {
+    calls.register(service, |service, _: Peer, ReadAppliedSettings| async move { service.applied_settings() });
+    calls.register(service, |service, _: Peer, CheckSettings(packed)| async move {
         // A real node that is still starting has not checked anything.
-        (topic.is_simulated || topic.local_config.get().is_some()).then_some(())?;
-        let (Some(local_config), node) = (topic.local_config.get().cloned(), Arc::clone(&topic.node)) else {
+        (service.is_simulated || service.local_config.get().is_some()).then_some(())?;
+        let (Some(local_config), node) = (service.local_config.get().cloned(), Arc::clone(&service.node)) else {
             return Some(Vec::new());
         };
         let check = move || {
@@ -68,11 +68,11 @@ pub(crate) fn register(calls: &mut CallRegistry, topic: &Arc<SettingsService>) {
             }
             errors.into_values().collect()
         };
-        topic.node.world.background.spawn_blocking(check).await.ok()
+        service.node.world.background.spawn_blocking(check).await.ok()
     });
-    calls.register(topic, |topic, _: Peer, ReadLocalSettings| async move {
-        let local_config = topic.local_config.get()?.clone();
-        topic
+    calls.register(service, |service, _: Peer, ReadLocalSettings| async move {
+        let local_config = service.local_config.get()?.clone();
+        service
             .node
             .world
             .background

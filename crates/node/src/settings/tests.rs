@@ -3,7 +3,7 @@ use super::*;
 use std::fs;
 
 #[test]
-fn replacing_paths_preserves_other_text() {
+fn replacing_paths_in_settings_preserves_other_text() {
     let text =
         "[sinks.a] # pages\nheaders = { File = 'x', b = { file = 'y' } }\n[transforms.t]\nkey = 'x'\nlist = \"z\"\n";
     let replaced =
@@ -12,7 +12,7 @@ fn replacing_paths_preserves_other_text() {
 }
 
 #[test]
-fn read_folder_takes_only_referenced_files() {
+fn reading_settings_folder_collects_only_referenced_files() {
     let folder = tempfile::tempdir().unwrap();
     let pipeline = "[transforms.t]\nlist = '../people.csv'\n[sinks.s]\nsecret = 'pager.secret'\n";
     let settings = "\u{feff}[detection]\r\nrules = './rules/'\r\n[regions.us.detection]\r\npipeline = 'us/p.toml'\r\n";

@@ -207,9 +207,10 @@ impl RunningNode {
         self.tasks.spawn(async move {
             overview.node.data_groups.run_each(|group| replica_check::run(Arc::clone(&overview), group)).await
         });
-        let reader = Arc::clone(node);
-        self.tasks
-            .spawn(async move { reader.data_groups.run_each(|group| reads::run(Arc::clone(&reader), group)).await });
+        let node_for_reads = Arc::clone(node);
+        self.tasks.spawn(async move {
+            node_for_reads.data_groups.run_each(|group| reads::run(Arc::clone(&node_for_reads), group)).await
+        });
         if let Some((session_key, account)) = bootstrap {
             self.tasks.spawn(bootstrap::set_up(Arc::clone(node), session_key, account));
         }

@@ -86,7 +86,7 @@ impl DiskState {
             ),
             None => {
                 rejoiner.rejoin_control(control).await?;
-                let no_tables = (!params.defect.has(machine::defects::LOSS_UNNOTED)).then(Default::default);
+                let no_tables = (!params.defect.has(machine::defects::GAPS_NOT_RECORDED)).then(Default::default);
                 rejoiner.resolve_incarnation(control, no_tables.as_ref()).await
             }
         };

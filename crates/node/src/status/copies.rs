@@ -94,9 +94,9 @@ impl StatusChecker {
     pub(super) fn check_files(&self, findings: &mut FindingSet) {
         let mut add = |level, text: String, next_step| findings.add(level, "files", text, next_step);
         let check_disk = "check the disk";
-        let LocalFilesReport { unchecked_reason: unchecked, lost_bytes, damaged } =
+        let LocalFilesReport { unchecked_reason, lost_bytes, damaged } =
             self.overview.recordings.repair.local_files_report().unwrap_or_default();
-        if let Some(reason) = unchecked {
+        if let Some(reason) = unchecked_reason {
             add(Unknown, format!("its files {reason}"), "holdfast status");
         }
         if lost_bytes > 0 {
@@ -155,7 +155,7 @@ impl StatusChecker {
 
 /// Checks the object store, as one node sees it.
 fn check_object_store(findings: &mut FindingSet, report: ObjectStorageReport) {
-    let ObjectStorageReport { location, stubs, objects, access, lost, blockers: obstacles } = report;
+    let ObjectStorageReport { location, stubs, objects, access, lost, blockers } = report;
     let mut add = |level, text: String, next_step| findings.add(level, "files", text, next_step);
     let Some(location) = location else {
         let text = format!("{} of its files are in object storage, which is no longer configured", stubs.files);
@@ -184,7 +184,7 @@ fn check_object_store(findings: &mut FindingSet, report: ObjectStorageReport) {
         let next_step = "check object_storage.to; if no other region replaces them, `holdfast restore recordings` or `restore events`";
         add(Critical, format!("{lost} of its objects in {location} are lost or damaged"), next_step);
     }
-    for obstacle in obstacles {
-        add(Warning, obstacle, "see docs/operate/object-storage.md");
+    for blocker in blockers {
+        add(Warning, blocker, "see docs/operate/object-storage.md");
     }
 }

@@ -24,17 +24,17 @@ impl FindingSet {
         Self { place: place.map(str::to_owned), items: Vec::new() }
     }
 
-    pub fn add(&mut self, level: StatusLevel, area: &str, text: impl ToString, next: &str) {
+    pub fn add(&mut self, level: StatusLevel, area: &str, text: impl ToString, next_step: &str) {
         let places = self.place.iter().cloned().collect();
-        let next = (level != StatusLevel::Ok).then(|| next.to_owned());
-        self.items.push(Finding { level, area: area.into(), places, text: text.to_string(), next });
+        let next_step = (level != StatusLevel::Ok).then(|| next_step.to_owned());
+        self.items.push(Finding { level, area: area.into(), places, text: text.to_string(), next: next_step });
     }
 
     /// Adds a finding for each of these areas that has none, so that no area looks OK only because it was not checked.
-    pub fn add_fallback(&mut self, level: StatusLevel, areas: &[&str], text: &str, next: &str) {
+    pub fn add_fallback(&mut self, level: StatusLevel, areas: &[&str], text: &str, next_step: &str) {
         for area in areas {
             if self.items.iter().all(|finding| finding.area != *area) {
-                self.add(level, area, text, next);
+                self.add(level, area, text, next_step);
             }
         }
     }

@@ -78,17 +78,17 @@ async fn status_report(topic: State<StatusChecker>, requester: Requester, _: NoQ
         findings.ok_if_empty(AREA_DEADLINES, format!("nothing is due within {} days", deadlines::WARNING_DAYS));
     }
     let mut merged = merge_findings(findings.items);
-    merged.extend(deadline_lines.into_iter().map(|DeadlineLine { kind, text, due_ms, is_urgent, command: next }| {
-        StatusFinding {
+    merged.extend(deadline_lines.into_iter().map(
+        |DeadlineLine { kind, text, due_ms, is_urgent, command: next_step }| StatusFinding {
             level: if is_urgent { Warning } else { StatusLevel::Ok },
             area: AREA_DEADLINES.into(),
             places: Vec::new(),
             text,
-            next,
+            next: next_step,
             due_ms: Some(due_ms),
             kind: Some(kind.into()),
-        }
-    }));
+        },
+    ));
     merged.sort_by_key(|finding| finding.level);
     let level = merged.first().map_or(Unknown, |worst| worst.level);
     json(StatusCode::OK, &StatusReport { cluster: node.cluster().name.clone(), level, scope, findings: merged })
@@ -107,8 +107,13 @@ async fn check_cluster(topic: &StatusChecker, findings: &mut FindingSet) {
     let not_upgraded = feature_version::nodes_pending_upgrade(node);
     let mut region_checks = Vec::new();
     if !not_upgraded.is_empty() {
-        let next = "upgrade them; the last one ends the way back to the old release";
-        findings.add(Warning, AREA_UPGRADE, format!("under way; not upgraded yet: {}", not_upgraded.join(", ")), next);
+        let next_step = "upgrade them; the last one ends the way back to the old release";
+        findings.add(
+            Warning,
+            AREA_UPGRADE,
+            format!("under way; not upgraded yet: {}", not_upgraded.join(", ")),
+            next_step,
+        );
     }
     for region in &cluster.regions {
         let members = machines.iter().filter(|(region_name, ..)| *region_name == region.name);
@@ -146,11 +151,16 @@ async fn check_cluster(topic: &StatusChecker, findings: &mut FindingSet) {
         );
     }
     let control = node.control();
-    let off = Vec::from_iter(
+    let disabled_safeguards = Vec::from_iter(
         safeguard::SAFE_DEFAULTS.into_iter().filter(|name| !control.is_bound_by_safeguard(TenantId::PLATFORM, name)),
     );
-    if !off.is_empty() {
-        findings.add(StatusLevel::Ok, "safeguards", format!("these safeguards are off: {}", off.join(", ")), "");
+    if !disabled_safeguards.is_empty() {
+        findings.add(
+            StatusLevel::Ok,
+            "safeguards",
+            format!("these safeguards are off: {}", disabled_safeguards.join(", ")),
+            "",
+        );
     }
     match control.settings_version() {
         0 => findings.ok_if_empty("settings", "the nodes' own files agree in each region"),
@@ -161,7 +171,7 @@ async fn check_cluster(topic: &StatusChecker, findings: &mut FindingSet) {
 }
 
 fn check_measures(findings: &mut FindingSet, assessment: ApiResult<Assessment>) {
-    let next = "holdfast controls status";
+    let next_step = "holdfast controls status";
     match assessment {
         Ok(assessed) => match [MeasureState::Failed, MeasureState::NoEvidence, MeasureState::Waiting]
             .map(|state| assessed.measures.iter().filter(|measure| measure.state == state).count())
@@ -171,10 +181,10 @@ fn check_measures(findings: &mut FindingSet, assessment: ApiResult<Assessment>) 
                 Warning,
                 "measures",
                 format!("{failed} fail, and {} lack evidence", no_evidence + waiting),
-                next,
+                next_step,
             ),
         },
-        Err(problem) => findings.add(Unknown, "measures", problem, next),
+        Err(problem) => findings.add(Unknown, "measures", problem, next_step),
     }
 }
 

@@ -51,7 +51,7 @@ impl SocFixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn approvers_are_notified_once() {
+async fn access_request_notifies_its_approver_once() {
     let mail = ScriptedSink::file();
     let fixture = SocFixture::start(vec![mail.clone()]).await;
     let mut tasks = JoinSet::new();
@@ -90,7 +90,7 @@ async fn deadline_reminder_is_sent_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expired_requests_and_logouts_are_purged() {
+async fn expired_access_requests_and_logout_records_are_purged() {
     let fixture = SocFixture::start(Vec::new()).await;
     let node = &fixture.node;
     let mut tasks = JoinSet::new();
@@ -115,7 +115,7 @@ async fn expired_requests_and_logouts_are_purged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn use_is_recorded_for_permitting_grant() {
+async fn last_use_is_recorded_only_on_the_authorizing_grant() {
     let fixture = SocFixture::start(Vec::new()).await;
     let mut tasks = JoinSet::new();
     tasks.spawn(last_use::run(Arc::clone(&fixture.node)));

@@ -122,15 +122,14 @@ impl ArchiveRegion {
         let worker = self.worker(index);
         let mut files = Vec::new();
         assert!(self.topics(index).search.read_latest(worker).await);
-        let Snapshot { files: stored, buffered: open } =
-            worker.catalog.archive.snapshot(&Tenants::one("acme"), Span::ALL);
+        let Snapshot { files: stored, buffered } = worker.catalog.archive.snapshot(&Tenants::one("acme"), Span::ALL);
         for file in stored {
             files.extend(worker.catalog.load(&file).await.unwrap());
         }
         let audit = Tenants::none().into();
         let progress = SearchProgress::default();
         let mut sequences = Vec::from_iter(
-            EventMerger::new(Snapshot { files, buffered: open }, Span::ALL, &audit, &progress)
+            EventMerger::new(Snapshot { files, buffered }, Span::ALL, &audit, &progress)
                 .map(|event| event.sort_key().2),
         );
         sequences.sort_unstable();
@@ -161,7 +160,7 @@ impl ArchiveRegion {
 }
 
 #[tokio::test(start_paused = true)]
-async fn orphan_blob_survives_grace_period_despite_mtime() {
+async fn orphan_archive_blob_gets_grace_period_despite_old_mtime() {
     let name = BlobName::in_archive(blobs::Id([7; 16]));
     let fill = |files: &MemoryFiles| files.create(name, None).unwrap().commit(true).unwrap();
     let region = ArchiveRegion::start_with_files(1, Duration::from_millis(7 * DAY_MS), fill).await;
@@ -173,7 +172,7 @@ async fn orphan_blob_survives_grace_period_despite_mtime() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn six_nodes_share_files_and_find_all() {
+async fn archive_spread_over_six_nodes_is_searchable_from_each() {
     let region = ArchiveRegion::start(6).await;
     region.open_all(&ArchiveConfig::default()).await;
     region.ingest(0, (0..600).map(|hours| START_MS - hours * HOUR_MS)).await;
@@ -186,7 +185,7 @@ async fn six_nodes_share_files_and_find_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_writer_resumes_and_merges_small_files() {
+async fn archive_writer_failover_resumes_and_merges_small_files() {
     let region = ArchiveRegion::start(3).await;
     region.open_all(&ArchiveConfig::default()).await;
     let old_ms = START_MS - DAY_MS;
@@ -230,7 +229,7 @@ async fn legacy_archives_are_imported_without_duplicates() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damaged_only_copy_leaves_gap() {
+async fn legacy_archive_import_records_gap_for_damaged_only_copy() {
     let region = ArchiveRegion::start(1).await;
     region.ingest(0, [START_MS; 20]).await;
     std::fs::write(&region.write_legacy_archive(0, &[0..10, 10..20]).files()[0].path, "damaged").unwrap();
@@ -242,7 +241,7 @@ async fn damaged_only_copy_leaves_gap() {
 
 // Invariant (detection): A hold in the settings of one node keeps the events of its region, also while it is down.
 #[tokio::test(start_paused = true)]
-async fn longest_retention_of_any_node_applies() {
+async fn archive_applies_longest_retention_configured_on_any_node() {
     let region = ArchiveRegion::start(3).await;
     let short_retention = ArchiveConfig { retention_days: [1; 4], ..ArchiveConfig::default() };
     let hold = LegalHold {
@@ -265,7 +264,7 @@ async fn longest_retention_of_any_node_applies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_stay_in_log_while_holds_fill_archive() {
+async fn events_stay_in_log_while_legal_holds_fill_archive() {
     let region = ArchiveRegion::start(1).await;
     let hold = LegalHold { tenant: "acme".into(), from: None, to: None, reason: "a case".into() };
     let config = ArchiveConfig { max_bytes: 1, holds_may_exceed: false, holds: vec![hold], ..ArchiveConfig::default() };

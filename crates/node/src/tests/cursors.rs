@@ -32,10 +32,10 @@ impl TableFixture {
     }
 
     /// Follows `people` to the end, and returns the keys of each response.
-    async fn follow_to_end(&self, mut position: String) -> Vec<Vec<String>> {
+    async fn read_feed_to_end(&self, mut position: String) -> Vec<Vec<String>> {
         let mut responses = Vec::new();
         loop {
-            let read = self.follow(Some(&position), 0).await.unwrap();
+            let read = self.read_feed(Some(&position), 0).await.unwrap();
             responses.push(read.value.changes.into_iter().map(|change| change.key).collect());
             if !read.value.more {
                 return responses;
@@ -54,7 +54,7 @@ fn set_field(field: &str, text: String) -> RecordChange {
 }
 
 #[tokio::test(start_paused = true)]
-async fn paging_keeps_index_when_better_one_appears() {
+async fn pagination_keeps_its_index_when_better_index_is_added() {
     for defect in [None, Some(store::defects::INDEX_RECHOSEN)] {
         let fixture = TableFixture::with_people(defect).await;
         let first = fixture.filtered_page(None).await.unwrap();
@@ -82,7 +82,7 @@ async fn index_or_field_change_invalidates_page_token() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recreated_table_rejects_old_tokens() {
+async fn recreated_table_rejects_old_page_tokens_and_feed_positions() {
     let fixture = TableFixture::with_people(None).await;
     let TableFixture { requester, .. } = &fixture;
     fixture.write(PEOPLE, &strings(&["k0"]), set_field("name", "Ann".into()), None).await.unwrap();
@@ -116,14 +116,14 @@ async fn recreated_table_rejects_old_tokens() {
             && is_invalid_page_token(&duplicates(duplicates_token).await)
     );
     for position in [listed.token, feed_position] {
-        assert_eq!(fixture.follow(Some(&position), 0).await, Err(Problem::ChangesGone));
+        assert_eq!(fixture.read_feed(Some(&position), 0).await, Err(Problem::ChangesGone));
         let as_session = ReadOptions { token: Some(position), ..ReadOptions::default() };
         fixture.topics.records.list_records(requester, ACME, PEOPLE, &range(None), &as_session).await.unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn feed_skips_other_tables_without_waiting() {
+async fn change_feed_skips_other_tables_without_empty_pages() {
     let fixture = TableFixture::start(None).await;
     fixture.create_table("others").await;
     let position = fixture.feed_position().await;
@@ -131,11 +131,11 @@ async fn feed_skips_other_tables_without_waiting() {
         fixture.put("others", &format!("k{number}"), json!({"age": 1})).await;
     }
     fixture.put(PEOPLE, "ann", json!({"age": 1})).await;
-    assert_eq!(fixture.follow_to_end(position).await, [["ann"]]);
+    assert_eq!(fixture.read_feed_to_end(position).await, [["ann"]]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn feed_pages_split_only_oversized_transactions() {
+async fn change_feed_splits_only_oversized_transactions_across_pages() {
     let fixture = TableFixture::start(None).await;
     fixture.change_table(vec![text_field("a"), text_field("b"), TableChange::SetHistory(0)]).await;
     let keys: Vec<String> = (0..100).map(|number| format!("k{number}")).collect();
@@ -147,7 +147,7 @@ async fn feed_pages_split_only_oversized_transactions() {
     for batch in [&keys[..1], &keys[..2], &keys[..9], &keys[..1], &keys[..]] {
         fixture.write(PEOPLE, batch, set_field("city", "Bern".into()), None).await.unwrap();
     }
-    let responses = fixture.follow_to_end(position).await;
+    let responses = fixture.read_feed_to_end(position).await;
     assert_eq!(responses.iter().map(Vec::len).collect::<Vec<_>>(), [1 + 2 + 9, 1 + 86, 14]);
     assert_eq!(responses.concat()[13..], keys);
 }

@@ -57,17 +57,17 @@ async fn responses_while_cut_off(when_cut_off: CutOffPolicy) -> [&'static str; 2
 
 // Invariant (sessions): A region that is cut off refuses foreign sessions within a minute.
 #[tokio::test(start_paused = true)]
-async fn cut_off_region_refuses_foreign_sessions() {
+async fn isolated_region_refuses_sessions_created_in_other_regions() {
     assert_eq!(responses_while_cut_off(CutOffPolicy::Local).await, ["session-expired", "in"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn strict_cut_off_region_refuses_all_sessions() {
+async fn isolated_region_refuses_all_sessions_when_policy_is_none() {
     assert_eq!(responses_while_cut_off(CutOffPolicy::None).await, ["no-quorum"; 2]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn baseline_limits_cut_off_sessions_to_one_hour() {
+async fn baseline_safeguard_ends_sessions_after_one_hour_of_isolation() {
     use model::register::{EntryContent, RegisterChange};
     // The last node had been cut off for 40 minutes when it started.
     for (regions, cut_off_minutes, expected) in [

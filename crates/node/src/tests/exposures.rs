@@ -33,7 +33,7 @@ async fn set_strict(node: &Node, change: StrictChange) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn strict_mode_starts_before_first_account() {
+async fn bootstrap_enables_strict_mode_before_creating_first_account() {
     let fixture = NodeFixture::with_options(FixtureOptions::default()).await;
     let node = &fixture.node;
     let gate = spawn_exposure(&fixture.node);
@@ -61,15 +61,15 @@ async fn strict_bootstrap_leaves_existing_cluster_unchanged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn exposure_is_replicated_and_follows_strict_mode() {
+async fn unprotected_listener_is_reported_and_closed_in_strict_mode() {
     let cluster = TestCluster::start(&[1, 1]).await;
     let admin_node = cluster.node(1);
     let exposed_node = cluster.node(2);
     let gate = spawn_exposure(exposed_node);
-    let wait_for_passage = async |passage: ExposureGateState| {
-        wait_for("the gate follows", async || (gate.state() == passage).then_some(())).await;
+    let wait_for_gate_state = async |expected_state: ExposureGateState| {
+        wait_for("the gate follows", async || (gate.state() == expected_state).then_some(())).await;
     };
-    wait_for_passage(ExposureGateState::Open).await;
+    wait_for_gate_state(ExposureGateState::Open).await;
     let listed = wait_for("the exposure is published", async || {
         admin_node.exposures().ok().filter(|exposures| !exposures.is_empty())
     })
@@ -77,12 +77,12 @@ async fn exposure_is_replicated_and_follows_strict_mode() {
     assert_eq!(listed, [("n2".to_owned(), EXPOSURE.to_owned())]);
 
     set_strict(admin_node, StrictChange::Enable).await;
-    wait_for_passage(ExposureGateState::Closed).await;
+    wait_for_gate_state(ExposureGateState::Closed).await;
     let stuck = cluster.topics(1).overview.collect_status().await.unwrap().stuck;
     assert!(stuck.iter().any(|item| item.what == "node n2" && item.why.ends_with(EXPOSURE)));
     cluster.write(2, "acme", "the store still works").await;
 
     set_strict(admin_node, StrictChange::Disable).await;
-    wait_for_passage(ExposureGateState::Open).await;
+    wait_for_gate_state(ExposureGateState::Open).await;
     cluster.stop().await;
 }

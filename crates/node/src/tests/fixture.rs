@@ -88,7 +88,7 @@ impl Entropy for CountingEntropy {
 pub(crate) struct FixtureOptions {
     pub(crate) rules: Arc<RuleSet>,
     pub(crate) limits: RolloutLimits,
-    pub(crate) addresses: Option<Arc<CountryLookup>>,
+    pub(crate) country_lookup: Option<Arc<CountryLookup>>,
     pub(crate) sinks: Vec<Arc<dyn Sink>>,
     /// The first account. Without one the cluster is not set up.
     pub(crate) first_account: Option<Account>,
@@ -113,8 +113,8 @@ impl NodeFixture {
         let cluster = Arc::new(Cluster::parse(CLUSTER).unwrap());
         let mut params = start_params(&cluster, 1, &MemoryNetwork::new(7), Instant::now(), MemoryEngine::auto_sync());
         let rules = watch::channel(RuleSnapshot { limits: options.limits, ..RuleSnapshot::new(options.rules) }).0;
-        let FixtureOptions { addresses, sinks, .. } = options;
-        params.settings = TopicSettings { rules: rules.subscribe(), addresses, sinks, ..params.settings };
+        let FixtureOptions { country_lookup, sinks, .. } = options;
+        params.settings = TopicSettings { rules: rules.subscribe(), country_lookup, sinks, ..params.settings };
         params.bootstrap = options.first_account.map(bootstrap_with);
         params.defect = options.defect.into();
         let running = RunningNode::start(params).await.unwrap();
@@ -228,10 +228,10 @@ pub(crate) fn start_params(
         },
         timing: consensus::Timing::default(),
         settings: TopicSettings {
-            session_ms: 86_400_000,
+            session_lifetime_ms: 86_400_000,
             password_cost: HashCost::Cheap,
             rules: watch::channel(RuleSnapshot::new(Arc::default())).1,
-            addresses: None,
+            country_lookup: None,
             sinks: Vec::new(),
             backup: None,
             blobs: Some(Arc::new(blobs::files::MemoryFiles::new(Arc::new(PausedClock(started))))),

@@ -33,7 +33,7 @@ async fn idempotent_retry_survives_field_rename() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn erased_versions_are_hidden_before_removal() {
+async fn erased_record_versions_are_hidden_before_physical_removal() {
     let fixture = TableFixture::start(None).await;
     let names = async || {
         let page = PageBounds { after: None, limit: 10 };

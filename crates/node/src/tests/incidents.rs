@@ -34,25 +34,25 @@ fn close_action() -> IncidentAction {
 }
 
 #[tokio::test(start_paused = true)]
-async fn evicted_incident_can_be_reopened() {
+async fn incident_evicted_from_cache_can_be_reopened() {
     let fixture = SocFixture::start(Vec::new()).await;
     fixture.topics.incidents.cache.reset(1).await;
     let old = fixture.raise_alert(1, "mallory", Severity::High).await;
-    fixture.act(old, close_action()).await;
+    fixture.apply_action(old, close_action()).await;
     fixture.raise_alert(2, "trudy", Severity::High).await;
     let is_cached = fixture.topics.incidents.cache.read(|cached| cached.get(old).is_some()).await.unwrap();
     assert!(!is_cached, "the closed incident is evicted");
     let closed = IncidentFilter { statuses: [IncidentStatus::Closed].into(), ..IncidentFilter::default() };
     assert_eq!(fixture.topics.incidents.list_incidents(&fixture.requester, &closed).await.unwrap().total, 1);
     let reopen = SetStatus { status: IncidentStatus::InProgress, why: Some("it was not over".into()) };
-    let view = fixture.act(old, IncidentAction::SetStatus(reopen)).await;
+    let view = fixture.apply_action(old, IncidentAction::SetStatus(reopen)).await;
     assert_eq!((view.summary.status, view.history.len()), (IncidentStatus::InProgress, 3));
     let is_cached = fixture.topics.incidents.cache.read(|cached| cached.get(old).is_some()).await.unwrap();
     assert!(is_cached, "the reopened incident is cached again");
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_changes_with_same_etag_conflict() {
+async fn second_concurrent_incident_change_with_same_etag_is_rejected() {
     let fixture = SocFixture::start(Vec::new()).await;
     let id = fixture.raise_alert(1, "mallory", Severity::High).await.to_string();
     // Another node has a cache of its own.
@@ -72,10 +72,10 @@ async fn concurrent_changes_with_same_etag_conflict() {
 async fn refused_incident_actions_are_audited() {
     let fixture = SocFixture::start(Vec::new()).await;
     let id = fixture.raise_alert(1, "mallory", Severity::High).await;
-    fixture.act(id, IncidentAction::Assign(Assign { assignee: "ann".into() })).await;
-    assert!(fixture.try_act(id, IncidentAction::Assign(Assign { assignee: "ann".into() })).await.is_err());
+    fixture.apply_action(id, IncidentAction::Assign(Assign { assignee: "ann".into() })).await;
+    assert!(fixture.try_apply_action(id, IncidentAction::Assign(Assign { assignee: "ann".into() })).await.is_err());
     let empty_close = IncidentAction::Close(Close::default());
-    assert!(fixture.try_act(id, empty_close).await.is_err());
+    assert!(fixture.try_apply_action(id, empty_close).await.is_err());
     let refusals = fixture.refusals();
     let reasons: Vec<&str> =
         refusals.iter().filter(|(action, _)| action == "incident.update").map(|(_, reason)| reason.as_str()).collect();
@@ -84,7 +84,7 @@ async fn refused_incident_actions_are_audited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oversized_alert_degrades_coverage_without_blocking_others() {
+async fn oversized_alert_raises_coverage_warning_without_blocking_incident_grouping() {
     let fixture = SocFixture::start(Vec::new()).await;
     let rule = RuleReference {
         id: "huge".into(),

@@ -32,7 +32,7 @@ impl LeasedTask for FlakyTask {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ended_task_is_restarted_and_raises_alert() {
+async fn failed_leased_task_is_restarted_and_raises_alert() {
     let fixture = NodeFixture::start("", RolloutLimits::default()).await;
     let flaky: Arc<dyn LeasedTask> = Arc::new(FlakyTask(AtomicUsize::new(0)));
     let tasks = tokio::spawn(run(Arc::clone(&fixture.node), vec![flaky], degraded_transaction));
@@ -46,7 +46,7 @@ async fn ended_task_is_restarted_and_raises_alert() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oversized_checkpoint_part_raises_alert() {
+async fn oversized_task_checkpoint_stores_what_fits_and_raises_alert() {
     struct OversizedTask;
     #[async_trait]
     impl LeasedTask for OversizedTask {

@@ -69,7 +69,7 @@ impl SocFixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn address_lockout_forgets_old_failures() {
+async fn ip_address_lockout_forgets_old_login_failures() {
     let fixture = SocFixture::start(Vec::new()).await;
     let totp = fixture.create_user("ann").await;
     for n in 0..100 {
@@ -87,7 +87,7 @@ async fn address_lockout_forgets_old_failures() {
 
 // Invariant (sessions): Refusals do not reveal which logins exist.
 #[tokio::test(start_paused = true)]
-async fn refusals_do_not_reveal_existing_logins() {
+async fn login_failures_do_not_reveal_which_accounts_exist() {
     let fixture = SocFixture::start(Vec::new()).await;
     fixture.create_user("ann").await;
     let mut responses = Vec::new();
@@ -104,7 +104,7 @@ async fn refusals_do_not_reveal_existing_logins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn success_clears_only_failures_from_same_address() {
+async fn successful_login_clears_only_failures_from_same_address() {
     let fixture = SocFixture::start(Vec::new()).await;
     let stranger = IpAddr::from([198, 51, 100, 7]);
     for (login, first_address, eleventh) in
@@ -127,7 +127,7 @@ async fn success_clears_only_failures_from_same_address() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn colliding_addresses_are_locked_out_separately() {
+async fn addresses_with_colliding_hashes_are_locked_out_separately() {
     let fixture = SocFixture::start(Vec::new()).await;
     let secret = fixture.node.control().session_keys[0].secret.derive("holdfast lockout 1");
     let mut rows = std::collections::BTreeMap::new();
@@ -196,7 +196,7 @@ async fn totp_failures_have_specific_errors() {
 
 // Invariant (audit): Repeated refusals cannot fill the log, and each one is counted.
 #[tokio::test(start_paused = true)]
-async fn repeated_refusals_are_logged_once_then_counted() {
+async fn repeated_authentication_failures_are_audited_once_then_counted() {
     let fixture = SocFixture::start(Vec::new()).await;
     let refuse = async |from: IpAddr| {
         let bearer = Some("nonsense".to_owned());
@@ -254,7 +254,7 @@ async fn forbidden_user_creation_hides_tenant_existence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn enrolled_totp_and_recovery_codes_log_in() {
+async fn login_accepts_enrolled_totp_and_single_use_recovery_codes() {
     let fixture = SocFixture::start(Vec::new()).await;
     let secret = TotpSecret::generate(&CountingEntropy::default());
     let password = "Unlikely-horse-7-battery";
@@ -279,7 +279,7 @@ async fn enrolled_totp_and_recovery_codes_log_in() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn password_change_rejects_reuse() {
+async fn password_change_rejects_current_and_earlier_passwords() {
     let fixture = SocFixture::start(Vec::new()).await;
     let totp = fixture.create_user("ann").await;
     let change = async |current: &str, new: &str| {

@@ -49,13 +49,13 @@ fn refuse_ann_as_full(notification: &Notification) -> Result<(), SinkError> {
 
 // Invariant (incidents): An acknowledgement stops pages that wait.
 #[tokio::test(start_paused = true)]
-async fn full_mailbox_blocks_nobody_and_ack_withdraws_page() {
+async fn page_to_full_mailbox_blocks_nobody_and_is_withdrawn_on_acknowledgement() {
     let mail = ScriptedSink::new("mail", refuse_ann_as_full);
     let fixture = SocFixture::start(as_sinks(&[&mail])).await;
     fixture.apply_policy(&policy_toml("low", "\"team:soc\"", "fallback = [\"person:bob\"]\n")).await;
     let id = fixture.raise_alert(1, "mallory", Severity::High).await;
     wait_for("bob is paged", async || mail.paged_recipients().contains(&"bob@example.org".into()).then_some(())).await;
-    fixture.act(id, IncidentAction::Acknowledge).await;
+    fixture.apply_action(id, IncidentAction::Acknowledge).await;
     mail.respond_with(|_| Ok(()));
     wait_for("ann's page is withdrawn", async || (fixture.page_count("withdrawn") > 0).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
@@ -66,7 +66,7 @@ async fn full_mailbox_blocks_nobody_and_ack_withdraws_page() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pages_bypass_other_queued_notifications() {
+async fn on_call_pages_are_sent_before_other_queued_notifications() {
     let mail = ScriptedSink::new("mail", |notification| match notification.topic {
         Topic::Page => Ok(()),
         _ => Err(SinkError::Temporary("busy".into())),
@@ -83,7 +83,7 @@ async fn pages_bypass_other_queued_notifications() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn first_policy_batches_old_incidents_into_one_page() {
+async fn first_escalation_policy_sends_one_page_for_all_old_incidents() {
     let mail = ScriptedSink::new("mail", |_| Ok(()));
     let fixture = SocFixture::start(as_sinks(&[&mail])).await;
     for number in 1..=20 {
@@ -107,7 +107,7 @@ async fn first_policy_batches_old_incidents_into_one_page() {
 
 // Invariant (incidents): A rejected notification is kept, and a rejected page is in the timeline.
 #[tokio::test(start_paused = true)]
-async fn rejected_page_is_stored_and_can_be_replayed() {
+async fn page_rejected_by_sink_is_stored_and_can_be_replayed() {
     let mail = ScriptedSink::new("mail", |notification| match notification.topic {
         Topic::Page => Err(SinkError::Permanent("550 no such user".into())),
         _ => Ok(()),
@@ -115,9 +115,10 @@ async fn rejected_page_is_stored_and_can_be_replayed() {
     let fixture = SocFixture::start(as_sinks(&[&mail])).await;
     fixture.apply_policy(&policy_toml("low", "\"person:ann\"", "")).await;
     let id = fixture.raise_alert(1, "mallory", Severity::High).await;
-    let letters = || load_rejected(&fixture.node, Some("mail")).unwrap();
-    let letter: RejectedNotification = wait_for("the page is rejected", async || letters().pop()).await;
-    assert_eq!((letter.reason.as_str(), letter.topic), ("550 no such user", Topic::Page));
+    let rejected_notifications = || load_rejected(&fixture.node, Some("mail")).unwrap();
+    let rejected: RejectedNotification =
+        wait_for("the page is rejected", async || rejected_notifications().pop()).await;
+    assert_eq!((rejected.reason.as_str(), rejected.topic), ("550 no such user", Topic::Page));
     let not_sent = fixture.history_texts(id, "not_notified").await;
     assert_eq!(not_sent, ["person:ann: mail: 550 no such user"]);
     assert_eq!((fixture.page_count("queued"), fixture.page_count("refused"), fixture.page_count("taken")), (1, 1, 0));
@@ -128,12 +129,12 @@ async fn rejected_page_is_stored_and_can_be_replayed() {
     let replayed = fixture.topics.incidents.replay_notifications(&fixture.requester, selection(None)).await.unwrap();
     assert_eq!(replayed.count, 1);
     wait_for("ann is paged", async || (mail.paged_recipients() == ["ann@example.org"]).then_some(())).await;
-    wait_for("the letter is gone", async || letters().is_empty().then_some(())).await;
-    assert_eq!(mail.accepted(Topic::Page)[0].key, letter.key, "the replay keeps the key");
+    wait_for("the letter is gone", async || rejected_notifications().is_empty().then_some(())).await;
+    assert_eq!(mail.accepted(Topic::Page)[0].key, rejected.key, "the replay keeps the key");
 }
 
 #[tokio::test(start_paused = true)]
-async fn rejected_page_stays_queued_until_stored() {
+async fn page_rejected_by_sink_stays_queued_until_rejection_is_stored() {
     let mail = ScriptedSink::new("mail", |_| Ok(()));
     let fixture = SocFixture::start(as_sinks(&[&mail])).await;
     fixture.apply_policy(&policy_toml("low", "\"person:ann\"", "")).await;
@@ -163,9 +164,9 @@ async fn rejected_page_stays_queued_until_stored() {
     let mut batch = Batch::default();
     batch.delete(keys::DATA, broken_key);
     state_store.write(batch).unwrap();
-    let letters = || load_rejected(&fixture.node, Some("mail")).unwrap();
-    let is_page = |letter: &RejectedNotification| letter.topic == Topic::Page;
-    wait_for("the rejected page is stored", async || letters().iter().any(is_page).then_some(())).await;
+    let rejected_notifications = || load_rejected(&fixture.node, Some("mail")).unwrap();
+    let is_page = |rejected: &RejectedNotification| rejected.topic == Topic::Page;
+    wait_for("the rejected page is stored", async || rejected_notifications().iter().any(is_page).then_some(())).await;
     wait_for("the stored queue is empty", async || waiting().is_empty().then_some(())).await;
 }
 
@@ -183,7 +184,7 @@ async fn rejected_notifications_can_be_dropped() {
 
 // Invariant (incidents): Pages that no sink accepted in time, and escalations that nobody acknowledges, are reported.
 #[tokio::test(start_paused = true)]
-async fn undelivered_page_and_exhausted_escalation_are_reported() {
+async fn undelivered_on_call_page_and_exhausted_escalation_are_reported() {
     let file = ScriptedSink::file();
     let fixture = SocFixture::start(as_sinks(&[&file])).await;
     let warnings = fixture.apply_policy(&policy_toml("low", "\"person:ann\"", "")).await;
@@ -215,7 +216,7 @@ async fn deadline_reminders_are_all_sent_regardless_of_severity() {
             limit_hours: None,
             why: None,
         };
-        fixture.act(id, IncidentAction::StartDeadline(start)).await;
+        fixture.apply_action(id, IncidentAction::StartDeadline(start)).await;
     }
     let duplicated_targets = "\"team:soc\", \"person:carl\", \"person:carl\"";
     fixture.apply_policy(&policy_toml("critical", duplicated_targets, "fallback = [\"person:bob\"]\n")).await;

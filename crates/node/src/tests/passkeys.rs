@@ -53,7 +53,7 @@ impl SocFixture {
 
 // Invariant (sessions): A passkey's signature works once.
 #[tokio::test(start_paused = true)]
-async fn challenge_is_single_use_address_bound_and_expires() {
+async fn passkey_challenge_is_single_use_address_bound_and_expires() {
     let fixture = SocFixture::start(Vec::new()).await;
     fixture.enrol_passkey(&fixture.requester).await.unwrap();
     let log_in_with =
@@ -80,7 +80,7 @@ async fn challenge_is_single_use_address_bound_and_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn passkey_is_second_factor_and_ignores_lockout() {
+async fn passkey_counts_as_second_factor_and_works_during_password_lockout() {
     let fixture = SocFixture::start(Vec::new()).await;
     let enrolled = fixture.enrol_passkey(&fixture.requester).await.unwrap();
     assert_eq!(
@@ -120,7 +120,7 @@ async fn passkey_is_second_factor_and_ignores_lockout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changed_passkey_domain_warns_after_enrolment() {
+async fn passkey_domain_change_causes_warning_once_passkeys_exist() {
     use crate::host::passkey_domain::{changed_domain_warning, store_domain};
     let fixture = SocFixture::start(Vec::new()).await;
     let data_dir = tempfile::tempdir().unwrap();

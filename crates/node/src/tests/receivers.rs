@@ -29,8 +29,8 @@ const RESOLVE: IncidentAction = IncidentAction::SetStatus(SetStatus { status: In
 #[derive(Default)]
 struct PagerDuty {
     /// The open alerts by key, and whether each is acknowledged.
-    open: BTreeMap<String, bool>,
-    woken: usize,
+    open_alerts: BTreeMap<String, bool>,
+    triggered_count: usize,
     requests: usize,
 }
 
@@ -45,13 +45,13 @@ impl PagerDuty {
         let has_payload = ["summary", "source", "severity"].iter().all(|name| event["payload"][name].is_string());
         match (event["event_action"].as_str(), key) {
             (Some("trigger"), Some(key)) if has_payload => {
-                self.woken += usize::from(!self.open.contains_key(key));
-                self.open.entry(key.to_owned()).or_default();
+                self.triggered_count += usize::from(!self.open_alerts.contains_key(key));
+                self.open_alerts.entry(key.to_owned()).or_default();
             }
             (Some("acknowledge"), Some(key)) => {
-                self.open.get_mut(key).into_iter().for_each(|is_acknowledged| *is_acknowledged = true)
+                self.open_alerts.get_mut(key).into_iter().for_each(|is_acknowledged| *is_acknowledged = true)
             }
-            (Some("resolve"), Some(key)) => drop(self.open.remove(key)),
+            (Some("resolve"), Some(key)) => drop(self.open_alerts.remove(key)),
             _ => return StatusCode::BAD_REQUEST,
         }
         StatusCode::ACCEPTED
@@ -82,7 +82,11 @@ async fn assert_pagerduty_lifecycle(topics: &str) {
     // The numbers of people woken, of open alerts, and of those that are not acknowledged.
     let counts = || {
         let service = service.lock();
-        [service.woken, service.open.len(), service.open.values().filter(|is_acknowledged| !**is_acknowledged).count()]
+        [
+            service.triggered_count,
+            service.open_alerts.len(),
+            service.open_alerts.values().filter(|is_acknowledged| !**is_acknowledged).count(),
+        ]
     };
     let expect_counts = async |expected| {
         let reached = wait_for("PagerDuty knows", async || (counts() == expected).then_some(()));
@@ -99,28 +103,31 @@ async fn assert_pagerduty_lifecycle(topics: &str) {
     fixture.apply_policy(&format!("{PEOPLE}{policies}")).await;
     let first = fixture.raise_alert(1, "mallory", Severity::High).await;
     expect_counts([3, 3, 3]).await;
-    fixture.act(first, IncidentAction::Acknowledge).await;
+    fixture.apply_action(first, IncidentAction::Acknowledge).await;
     expect_counts([3, 3, 0]).await;
     assert_eq!(fixture.raise_alert(2, "mallory", Severity::Critical).await, first);
     expect_counts([4, 4, 1]).await;
     let second = fixture.raise_alert(3, "trudy", Severity::Critical).await;
     expect_counts([5, 5, 2]).await;
     wait_for("no page is on its way", async || (fixture.page_count("taken") == 7).then_some(())).await;
-    fixture.act(second, merge_action(first)).await;
+    fixture.apply_action(second, merge_action(first)).await;
     expect_counts([5, 1, 1]).await;
     let deadline = DeadlineKind::Nis2EarlyWarning;
     let subject = String::from("CSIRT");
     let aware_ms = Some(fixture.node.now_ms() - 13 * 3_600_000);
     let start = StartDeadline { clock: deadline, subject: subject.clone(), aware_ms, limit_hours: None, why: None };
-    let incident_view = fixture.act(second, IncidentAction::StartDeadline(start)).await;
+    let incident_view = fixture.apply_action(second, IncidentAction::StartDeadline(start)).await;
     expect_counts([6, 2, 2]).await;
     wait_for("no reminder is on its way", async || (fixture.page_count("taken") == 9).then_some(())).await;
     fixture
-        .act(second, IncidentAction::StopDeadline(StopDeadline { clock: deadline, subject, why: "no breach".into() }))
+        .apply_action(
+            second,
+            IncidentAction::StopDeadline(StopDeadline { clock: deadline, subject, why: "no breach".into() }),
+        )
         .await;
     expect_counts([6, 1, 1]).await;
     let alerts = vec![incident_view.alerts[0].id.clone()];
-    let split = fixture.act(second, IncidentAction::Split(Split { alerts: alerts.clone(), why: None })).await;
+    let split = fixture.apply_action(second, IncidentAction::Split(Split { alerts: alerts.clone(), why: None })).await;
     let alert = alerts[0].parse().unwrap();
     let split_off = fixture
         .topics
@@ -130,27 +137,28 @@ async fn assert_pagerduty_lifecycle(topics: &str) {
         .await
         .unwrap()
         .unwrap();
-    service.lock().open.entry(format!("incident/{split_off}")).or_default();
+    service.lock().open_alerts.entry(format!("incident/{split_off}")).or_default();
     let start = StartDeadline { clock: deadline, subject: "BSI".into(), aware_ms, limit_hours: None, why: None };
-    fixture.act(split_off, IncidentAction::StartDeadline(start)).await;
-    let split_off_alerts = || service.lock().open.keys().filter(|key| key.contains(&split_off.to_string())).count();
+    fixture.apply_action(split_off, IncidentAction::StartDeadline(start)).await;
+    let split_off_alerts =
+        || service.lock().open_alerts.keys().filter(|key| key.contains(&split_off.to_string())).count();
     wait_for("the part has its reminder", async || (split_off_alerts() == 2).then_some(())).await;
     let change = split.history.into_iter().find(|note| note.act == "split").unwrap().id;
-    fixture.act(second, IncidentAction::Undo(Undo { change, why: "related".into() })).await;
+    fixture.apply_action(second, IncidentAction::Undo(Undo { change, why: "related".into() })).await;
     wait_for("the part has ended", async || (split_off_alerts() == 0).then_some(())).await;
     let stop = StopDeadline { clock: deadline, subject: "BSI".into(), why: "no breach".into() };
-    fixture.act(second, IncidentAction::StopDeadline(stop)).await;
+    fixture.apply_action(second, IncidentAction::StopDeadline(stop)).await;
     // The id of a merged incident stands for the one that remains.
-    fixture.act(first, RESOLVE).await;
-    wait_for("all have ended", async || service.lock().open.is_empty().then_some(())).await;
+    fixture.apply_action(first, RESOLVE).await;
+    wait_for("all have ended", async || service.lock().open_alerts.is_empty().then_some(())).await;
 
     let third = fixture.raise_alert(4, "oscar", Severity::Critical).await;
-    let is_open = || service.lock().open.contains_key(&format!("incident/{third}"));
+    let is_open = || service.lock().open_alerts.contains_key(&format!("incident/{third}"));
     wait_for("the page is open", async || is_open().then_some(())).await;
-    let merged = fixture.act(second, merge_action(third)).await;
+    let merged = fixture.apply_action(second, merge_action(third)).await;
     wait_for("the page is resolved", async || (!is_open()).then_some(())).await;
     let change = merged.history.into_iter().rfind(|note| note.act == "merged").unwrap().id;
-    fixture.act(second, IncidentAction::Undo(Undo { change, why: "unrelated".into() })).await;
+    fixture.apply_action(second, IncidentAction::Undo(Undo { change, why: "unrelated".into() })).await;
     wait_for("the page is open again", async || is_open().then_some(())).await;
 }
 
@@ -170,7 +178,7 @@ async fn last_incident_body(sink: &ScriptedSink, id: IncidentId) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_undo_revives_merged_incident() {
+async fn sink_sees_incident_as_merged_until_merge_is_undone() {
     let sink = ScriptedSink::new("hook", |notification| match notification.body.contains(r#""news":"opened""#) {
         true => Err(SinkError::TemporaryForItem("busy".into())),
         false => Ok(()),
@@ -179,12 +187,12 @@ async fn only_undo_revives_merged_incident() {
     let first = fixture.raise_alert(1, "mallory", Severity::High).await;
     let second = fixture.raise_alert(2, "trudy", Severity::High).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let merged = fixture.act(second, merge_action(first)).await;
+    let merged = fixture.apply_action(second, merge_action(first)).await;
     assert_eq!(last_incident_body(&sink, first).await["unmapped"]["merged_into"], json!(second));
     sink.respond_with(|_| Ok(()));
     assert_eq!(last_incident_body(&sink, first).await["unmapped"]["merged_into"], json!(second));
     let change = merged.history.into_iter().find(|note| note.act == "merged").unwrap().id;
-    fixture.act(second, IncidentAction::Undo(Undo { change, why: "unrelated".into() })).await;
+    fixture.apply_action(second, IncidentAction::Undo(Undo { change, why: "unrelated".into() })).await;
     assert_eq!(last_incident_body(&sink, first).await["unmapped"]["merged_into"], Value::Null);
 }
 
@@ -205,7 +213,7 @@ async fn raise_alert(node: &replica::Node, alert: &Alert) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn listed_tenant_gets_only_its_own_incidents() {
+async fn separately_grouped_tenant_is_notified_only_of_its_own_incidents() {
     let sink = ScriptedSink::new("mail", |_| Ok(()));
     let fixture = SocFixture::start(vec![sink.clone()]).await;
     let policy = |tenant: &str, login: &str| {
@@ -232,7 +240,7 @@ async fn listed_tenant_gets_only_its_own_incidents() {
     }
     assert!(
         incident_ids[1] == incident_ids[2]
-            && fixture.try_act(incident_ids[0], merge_action(incident_ids[1])).await.is_err()
+            && fixture.try_apply_action(incident_ids[0], merge_action(incident_ids[1])).await.is_err()
     );
     assert_eq!(sink.paged_recipients(), ["ann@example.org", "bob@example.org"]);
     for topic in [Topic::Incident, Topic::Page] {
@@ -247,7 +255,7 @@ async fn listed_tenant_gets_only_its_own_incidents() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slower_region_notifies_control_plane_alert_once() {
+async fn control_plane_alert_is_sent_once_by_region_raising_it_later() {
     let cluster = TestCluster::start(&[1, 1]).await;
     let sink = ScriptedSink::file();
     cluster.topics(2).incidents.sinks.replace(vec![sink.clone()]);

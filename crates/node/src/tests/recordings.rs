@@ -299,7 +299,7 @@ async fn replaced_and_deleted_recordings_leave_no_files() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn accepted_loss_ends_when_file_returns_intact() {
+async fn recording_accepted_as_lost_is_replicated_again_once_restored() {
     let fixture = BucketFixture::start(2, BucketSettings::default()).await;
     fixture.put(object_named("call"), b"hello").await;
     fixture.wait_for_files(1).await;
@@ -317,7 +317,7 @@ async fn accepted_loss_ends_when_file_returns_intact() {
         let mut file = fixture.files[0].create(name, None).unwrap();
         file.write(bytes).and_then(|()| file.commit(true)).unwrap();
     };
-    let is_given_up = || fixture.node(0).control().is_file_abandoned(name.tenant, name.id.0);
+    let is_abandoned = || fixture.node(0).control().is_file_loss_accepted(name.tenant, name.id.0);
     lose();
     assert_eq!(absent().await, [1, 1]);
     assert_eq!(fixture.recordings(0).repair.local_files_report().unwrap().lost_bytes, bytes.len() as u64);
@@ -329,9 +329,9 @@ async fn accepted_loss_ends_when_file_returns_intact() {
     fixture.propose_control(ControlCommand::Gaps { change, draft: draft() }).await;
     assert_eq!(absent().await, [0, 0]);
     put_back(&bytes[1..]);
-    assert!(absent().await == [0, 0] && is_given_up(), "a damaged file is not back");
+    assert!(absent().await == [0, 0] && is_abandoned(), "a damaged file is not back");
     put_back(&bytes);
-    assert!(absent().await == [0, 0] && !is_given_up());
+    assert!(absent().await == [0, 0] && !is_abandoned());
     assert_eq!(fixture.files[1].contents(), [(name, bytes)], "the other region needs it again");
     lose();
     assert_eq!(absent().await, [1, 1]);
@@ -339,7 +339,7 @@ async fn accepted_loss_ends_when_file_returns_intact() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn missed_purge_is_repaired_after_tombstones_expire() {
+async fn repair_deletes_file_of_purged_recording_after_tombstone_expired() {
     let fixture = BucketFixture::start(1, BucketSettings::default()).await;
     fixture.change_retention(RetentionChange::Period(RetentionKind::Tombstones, 1_000)).await;
     let version = fixture.put(object_named("call"), b"hello").await;
@@ -360,7 +360,7 @@ async fn missed_purge_is_repaired_after_tombstones_expire() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn paged_listing_matches_names_and_prefixes() {
+async fn paginated_object_listing_returns_all_names_and_common_prefixes() {
     let fixture = BucketFixture::start(1, lockable_bucket()).await;
     let names = ["a", "a/", "a/b", "a/b/c", "a/c", "a0", "b/x", "c"];
     for name in names.into_iter().chain(["a", "a/b", "b/gone", "d/gone"]) {
@@ -398,7 +398,7 @@ async fn paged_listing_matches_names_and_prefixes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hold_blocks_purge_in_cut_off_region() {
+async fn legal_hold_prevents_purging_recording_in_isolated_region() {
     let fixture = BucketFixture::start(3, lockable_bucket()).await;
     let held = fixture.put(object_named("held"), b"one").await;
     let free = fixture.put(object_named("free"), b"two").await;
@@ -422,7 +422,7 @@ async fn hold_blocks_purge_in_cut_off_region() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expiry_waits_for_locks_and_tenant_hold() {
+async fn recording_expiry_waits_for_object_locks_and_legal_hold() {
     let fixture = BucketFixture::start(1, lockable_bucket()).await;
     fixture.put(object_named("plain"), b"one").await;
     fixture.put(fixture.locked_object("locked", 2 * MINUTE), b"two").await;
@@ -441,7 +441,7 @@ async fn expiry_waits_for_locks_and_tenant_hold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subject_erasure_replicates_and_reports_locked_versions() {
+async fn data_subject_erasure_reaches_all_regions_and_reports_locked_recordings() {
     const PERSON: &str = "+41445550102";
     let fixture = BucketFixture::start(3, lockable_bucket()).await;
     fixture.put(with_subject(PERSON, object_named("erased-call")), b"one").await;
@@ -482,7 +482,7 @@ async fn subject_erasure_replicates_and_reports_locked_versions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subject_request_restricts_exports_and_erases_recordings() {
+async fn data_subject_request_can_restrict_export_and_erase_recordings() {
     let fixture = BucketFixture::start(1, lockable_bucket()).await;
     let version = fixture.put(with_subject("c-9", object_named("own-call")), b"one").await;
     fixture.put(object_named("other-call"), b"two").await;
@@ -522,7 +522,7 @@ async fn subject_request_restricts_exports_and_erases_recordings() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lock_blocks_bucket_and_tenant_destruction() {
+async fn locked_recording_prevents_destruction_of_bucket_and_tenant() {
     let fixture = BucketFixture::start(1, lockable_bucket()).await;
     let tenant = fixture.tenant;
     let empty = fixture.create_bucket("empty", lockable_bucket()).await;

@@ -139,7 +139,7 @@ impl RpoFixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unreplicated_writes_span_less_than_rpo() {
+async fn rpo_guard_refuses_writes_before_replication_lag_exceeds_rpo() {
     let fixture = RpoFixture::start("refuse").await;
     let neighbour = fixture.create_neighbour().await;
     fixture.partition();
@@ -169,7 +169,7 @@ async fn unreplicated_writes_span_less_than_rpo() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wait_is_bounded_and_analysis_changes_rpo() {
+async fn rpo_guard_wait_times_out_and_follows_updated_impact_analysis() {
     let fixture = RpoFixture::start("wait").await;
     fixture.partition();
     assert_eq!(fixture.write(1, Durability::Region).await, Ok(Durable::AsAsked));
@@ -189,7 +189,7 @@ async fn wait_is_bounded_and_analysis_changes_rpo() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stricter_asset_target_sets_rpo() {
+async fn rpo_guard_uses_asset_target_when_stricter_than_class() {
     let fixture = RpoFixture::start("refuse").await;
     // Unlike its class, the asset `audit` may lose nothing.
     fixture

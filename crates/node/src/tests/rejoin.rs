@@ -38,22 +38,22 @@ async fn assert_last_region_recovers(regions: &[u64]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_node_region_recovers_from_one_node() {
+async fn wiped_single_node_region_recovers_from_single_node_region() {
     assert_last_region_recovers(&[1, 1]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn three_node_region_recovers_from_three_nodes() {
+async fn wiped_three_node_region_recovers_from_three_node_region() {
     assert_last_region_recovers(&[3, 3]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn region_with_control_majority_recovers() {
+async fn wiped_region_with_majority_of_control_voters_recovers() {
     assert_last_region_recovers(&[1, 3]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn region_recovers_from_two_regions() {
+async fn wiped_region_recovers_from_two_other_regions() {
     assert_last_region_recovers(&[1, 1, 1]).await;
 }
 
@@ -82,7 +82,7 @@ async fn rejoin_fails_when_all_disks_are_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn region_that_lost_own_changes_diverges() {
+async fn region_that_lost_its_own_changes_detects_divergence() {
     let mut cluster = TestCluster::start(&[1, 1]).await;
     cluster.write(2, "acme", "forgotten").await;
     cluster.wait_replicated(&["forgotten"]).await;
@@ -103,7 +103,7 @@ async fn region_that_lost_own_changes_diverges() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lone_restart_keeps_last_control_change() {
+async fn node_restarted_without_quorum_keeps_last_control_plane_change() {
     let mut cluster = TestCluster::start(&[1, 1, 1]).await;
     let disk = cluster.kill(1).await;
     cluster.kill(2).await;

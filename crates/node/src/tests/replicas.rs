@@ -33,7 +33,7 @@ async fn periodic_check_finds_diverged_replica() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_match_during_writes() {
+async fn replica_comparison_finds_no_difference_during_concurrent_writes() {
     let cluster = TestCluster::start(&[3]).await;
     cluster.write(1, "acme", "first").await;
     cluster.wait_replicated(&["first"]).await;
@@ -53,7 +53,7 @@ async fn replicas_match_during_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn difference_without_majority_is_only_reported() {
+async fn replica_difference_without_majority_is_reported_but_stops_no_node() {
     let cluster = TestCluster::start(&[2]).await;
     cluster.write(1, "acme", "a").await;
     cluster.wait_replicated(&["a"]).await;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use transport::PathQuality;
 
 #[tokio::test(start_paused = true)]
-async fn expiry_backlog_is_purged_without_pause() {
+async fn backlog_of_expired_records_is_purged_without_pausing() {
     // Regular rounds are an eighth of this apart.
     let period = Duration::from_secs(480);
     let cluster = TestCluster::start(&[3]).await;

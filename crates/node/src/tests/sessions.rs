@@ -120,7 +120,7 @@ async fn first_login_needs_only_one_totp_code() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn login_code_covers_password_change_for_ten_minutes() {
+async fn password_change_needs_new_totp_ten_minutes_after_login() {
     let fixture = SocFixture::start(Vec::new()).await;
     let totp = create_administrator(&fixture, "ann", create_acme(&fixture).await).await;
     let first_session = open_session(&fixture, "ann", Some(&totp)).await;
@@ -195,7 +195,7 @@ async fn session_end_is_audited_once_with_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn grant_expiry_audits_end_of_idle_session() {
+async fn idle_session_end_is_audited_when_its_grant_expires() {
     let fixture = SocFixture::start(Vec::new()).await;
     create_account(&fixture, new_account("olga", TenantId::PLATFORM, &[Role::Auditor])).await;
     let roles = vec![GroupRole { name: "reader".into(), grant: Grant::unrestricted(Role::Reader), actions: None }];
@@ -217,7 +217,7 @@ async fn grant_expiry_audits_end_of_idle_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_sole_administrator_can_be_recovered() {
+async fn account_recovery_works_only_for_sole_administrator() {
     let fixture = SocFixture::start(Vec::new()).await;
     let accounts = &fixture.topics.accounts;
     let acme = create_acme(&fixture).await;

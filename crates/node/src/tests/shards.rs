@@ -31,7 +31,7 @@ fn knock(door: &str, time_ms: u64) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn very_old_event_degrades_coverage_without_blocking() {
+async fn very_old_event_raises_coverage_warning_without_blocking_detection() {
     let fixture = NodeFixture::start(&knock_rules(2), RolloutLimits::default()).await;
     fixture.ingest([knock("a", START_MS), knock("old", 631_152_000_000), knock("old", 631_152_000_001)]).await;
     fixture.wait_until(|fixture| fixture.alert_count(COVERAGE_DEGRADED) > 0).await;
@@ -42,7 +42,7 @@ async fn very_old_event_degrades_coverage_without_blocking() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_event_is_correlated_beside_new_events() {
+async fn late_event_is_still_correlated_after_newer_events_arrive() {
     let fixture = NodeFixture::start(&knock_rules(3), RolloutLimits::default()).await;
     let start_ms = fixture.now_ms();
     // Two events of a group come in time. A later event elsewhere advances the stream, and then the third one comes.
@@ -58,7 +58,7 @@ async fn late_event_is_correlated_beside_new_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delayed_backlog_does_not_hide_earlier_events() {
+async fn late_event_is_still_correlated_after_large_delayed_backlog() {
     let fixture = NodeFixture::start(&knock_rules(3), RolloutLimits::default()).await;
     let start_ms = fixture.now_ms();
     fixture.ingest([knock("a", start_ms), knock("a", start_ms + 1)]).await;
@@ -79,7 +79,7 @@ async fn delayed_backlog_does_not_hide_earlier_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn next_leaseholder_resumes_segments_or_reports_damage() {
+async fn detection_shard_takeover_restores_state_or_reports_damage() {
     for is_damaged in [false, true] {
         let fixture = NodeFixture::start(&knock_rules(50), RolloutLimits::default()).await;
         let task = task_name(0);
@@ -118,7 +118,7 @@ async fn alert_with_oversized_group_key_is_stored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shard_survives_rule_change_during_watch_phase() {
+async fn detection_shard_accepts_rule_change_while_previous_rollout_is_watched() {
     let fixture =
         NodeFixture::start(&knock_rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
     for threshold in [4, 3] {
@@ -134,7 +134,7 @@ async fn shard_survives_rule_change_during_watch_phase() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn metadata_change_is_promoted_immediately_keeping_counts() {
+async fn rule_metadata_change_applies_immediately_and_keeps_correlation_counts() {
     let fixture = NodeFixture::start(&knock_rules(3), RolloutLimits::default()).await;
     let now_ms = fixture.now_ms();
     fixture.ingest((0..2).map(|n| knock("a", now_ms + n))).await;
@@ -159,7 +159,7 @@ fn shard_report(fixture: &NodeFixture) -> Option<ShardReport> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shard_status_reports_rollout_and_lag() {
+async fn detection_shard_status_shows_rule_rollout_and_lag() {
     let fixture = NodeFixture::start(
         &knock_rules(3),
         RolloutLimits { shadow_ms: 60_000, alerts_free: 1, ..RolloutLimits::default() },
@@ -230,7 +230,7 @@ async fn rule_list_shows_rollout_phase() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_rules_are_promoted_without_archive() {
+async fn rule_rollout_proceeds_without_event_archive() {
     let fixture =
         NodeFixture::start(&knock_rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
     fixture.wait_until(|fixture| shard_report(fixture).is_some()).await;
@@ -278,7 +278,7 @@ async fn audit_log_gap_is_reported_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disabled_rule_is_audited() {
+async fn disabling_detection_rule_is_audited() {
     let extra_rule = audit_rule("disabled", "rule.disable");
     let limits = RolloutLimits { shadow_ms: 1_000, ..RolloutLimits::default() };
     let fixture = NodeFixture::start(&(knock_rules(2) + &extra_rule), limits).await;
@@ -297,7 +297,7 @@ async fn impossible_travel_and_presence_raise_alerts() {
     std::fs::write(&list, "network,country\n198.51.100.0/24,DE\n203.0.113.0/24,\"F\"\"R\"\n").unwrap();
     let options = FixtureOptions {
         rules: parse_rules(include_str!("../../../../cluster/rules/presence.yml")),
-        addresses: Some(Arc::new(CountryLookup::open(list.path()).unwrap())),
+        country_lookup: Some(Arc::new(CountryLookup::open(list.path()).unwrap())),
         ..FixtureOptions::default()
     };
     let fixture = NodeFixture::with_options(options).await;

@@ -137,11 +137,15 @@ impl SocFixture {
         .await
     }
 
-    pub(super) async fn act(&self, id: IncidentId, action: IncidentAction) -> IncidentView {
-        self.try_act(id, action).await.unwrap()
+    pub(super) async fn apply_action(&self, id: IncidentId, action: IncidentAction) -> IncidentView {
+        self.try_apply_action(id, action).await.unwrap()
     }
 
-    pub(super) async fn try_act(&self, id: IncidentId, action: IncidentAction) -> api::ApiResult<IncidentView> {
+    pub(super) async fn try_apply_action(
+        &self,
+        id: IncidentId,
+        action: IncidentAction,
+    ) -> api::ApiResult<IncidentView> {
         let id = id.to_string();
         self.topics.incidents.act_on_incident(&self.requester, &id, action, Precondition::Unstated).await
     }

@@ -137,13 +137,13 @@ impl TableFixture {
     }
 
     /// Requests the changes of the table `people`.
-    pub(super) async fn follow(&self, token: Option<&str>, wait_s: u64) -> ApiResult<ReadResponse<ChangeList>> {
+    pub(super) async fn read_feed(&self, token: Option<&str>, wait_s: u64) -> ApiResult<ReadResponse<ChangeList>> {
         let follow = FeedOptions { wait: Duration::from_secs(wait_s), limit: 100, ..FeedOptions::default() };
         let options = ReadOptions { token: token.map(str::to_owned), ..ReadOptions::default() };
         self.topics.records.get_changes(&self.requester, ACME, PEOPLE, &follow, &options).await
     }
 
     pub(super) async fn feed_position(&self) -> String {
-        self.follow(None, 0).await.unwrap().token
+        self.read_feed(None, 0).await.unwrap().token
     }
 }

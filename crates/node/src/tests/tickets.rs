@@ -28,7 +28,7 @@ impl SocFixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_changes_deliver_each_revision_once() {
+async fn concurrent_ticket_changes_deliver_each_revision_once() {
     let jira = ScriptedSink::new("jira", |_| Ok(()));
     let fixture = SocFixture::start(vec![Arc::clone(&jira) as Arc<dyn Sink>]).await;
     let ticket = fixture.open_ticket().await;
@@ -80,7 +80,7 @@ async fn ticket_stays_pending_until_all_sinks_accept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_delivery_keeps_newer_rejected_revision() {
+async fn late_delivery_of_old_ticket_revision_keeps_newer_rejected_revision() {
     let jira = ScriptedSink::new("jira", |_| Ok(()));
     let fixture = SocFixture::start(vec![Arc::clone(&jira) as Arc<dyn Sink>]).await;
     jira.respond_with(|notification| match notification.topic {
@@ -90,15 +90,18 @@ async fn late_delivery_keeps_newer_rejected_revision() {
     });
     let id = fixture.open_ticket().await.id;
     fixture.comment(&id, "more", Precondition::Unstated).await.unwrap();
-    let letters = || load_rejected(&fixture.node, Some("jira")).unwrap();
-    wait_for("the second is refused", async || (letters().len() == 1).then_some(())).await;
+    let rejected_notifications = || load_rejected(&fixture.node, Some("jira")).unwrap();
+    wait_for("the second is refused", async || (rejected_notifications().len() == 1).then_some(())).await;
     jira.respond_with(|_| Ok(()));
     wait_for("the first is accepted", async || (jira.accepted(Topic::Ticket).len() == 1).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert!(letters().iter().all(|letter| letter.key.contains("/2-")) && letters().len() == 1);
+    assert!(
+        rejected_notifications().iter().all(|rejected| rejected.key.contains("/2-"))
+            && rejected_notifications().len() == 1
+    );
     let selection = NotificationSelection { sink: "jira".into(), keys: None };
     assert_eq!(fixture.topics.incidents.replay_notifications(&fixture.requester, selection).await.unwrap().count, 1);
     let sync = async || fixture.topics.incidents.get_ticket(&fixture.requester, &id).await.unwrap().sync;
     wait_for("the ticket is in sync", async || (sync().await == TicketSync::Sent).then_some(())).await;
-    wait_for("the letter is gone", async || letters().is_empty().then_some(())).await;
+    wait_for("the letter is gone", async || rejected_notifications().is_empty().then_some(())).await;
 }

@@ -74,7 +74,7 @@ fn attribute(span: &SpanData, key: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trace_continues_across_relay() {
+async fn relayed_request_continues_the_client_trace() {
     let collector = SpanCollector::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(collector.clone()).build();
     // With only one subscriber in the process, a span that another test's thread reaches first is disabled for all.

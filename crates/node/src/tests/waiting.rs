@@ -41,11 +41,11 @@ fn ann_path() -> RecordAt {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_feed_includes_newly_added_field() {
+async fn waiting_change_feed_includes_newly_added_field() {
     for defect in [None, Some(store::defects::FEED_OUTDATED)] {
         let fixture = TableFixture::start(defect).await;
         let position = fixture.feed_position().await;
-        let (read, ()) = tokio::join!(biased; fixture.follow(Some(&position), 20), async {
+        let (read, ()) = tokio::join!(biased; fixture.read_feed(Some(&position), 20), async {
             fixture.change_table(vec![text_field("email")]).await;
             fixture.put(PEOPLE, "ann", json!({"email": "a@example.org"})).await;
         });
@@ -61,16 +61,15 @@ async fn read_waits_for_schema_of_unknown_field() {
     let path = ann_path();
     let options = ReadOptions::default();
     fixture.write_elsewhere(4).await;
-    assert!(matches!(fixture.follow(Some(&position), 0).await, Err(Problem::Unavailable { .. })));
+    assert!(matches!(fixture.read_feed(Some(&position), 0).await, Err(Problem::Unavailable { .. })));
     let read = fixture.topics.records.get_record(&fixture.requester, &path, &options);
-    let (followed, read, ()) =
-        tokio::join!(biased; fixture.follow(Some(&position), 0), read, fixture.change_table(vec![text_field("email")]));
+    let (followed, read, ()) = tokio::join!(biased; fixture.read_feed(Some(&position), 0), read, fixture.change_table(vec![text_field("email")]));
     assert_eq!(followed.unwrap().value.changes[0].changed, ["email"]);
     assert_eq!(read.unwrap().value.fields["email"], "new");
 }
 
 #[tokio::test(start_paused = true)]
-async fn unknown_field_fails_read_without_control_plane() {
+async fn reading_unknown_field_fails_while_control_plane_is_unreachable() {
     let fixture = TableFixture::start(None).await;
     let path = ann_path();
     let options = ReadOptions::default();
@@ -82,7 +81,7 @@ async fn unknown_field_fails_read_without_control_plane() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unknown_field_in_skipped_record_fails_filter() {
+async fn isolated_scan_fails_if_filtered_out_record_has_unknown_field() {
     for (field, is_cut_off, is_refused) in [(1, true, false), (4, false, false), (4, true, true)] {
         let fixture = TableFixture::start(None).await;
         let options = ReadOptions::default();
@@ -118,7 +117,7 @@ async fn unknown_field_in_skipped_record_fails_filter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn export_never_omits_unknown_field() {
+async fn export_fails_rather_than_omitting_unknown_field() {
     let fixture = TableFixture::start(None).await;
     let request = ExportRequest { filter: None, after: None, limit: 9 };
     let options = ReadOptions::default();
@@ -133,10 +132,10 @@ async fn export_never_omits_unknown_field() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_feed_fails_when_table_is_dropped() {
+async fn waiting_change_feed_fails_when_table_is_dropped() {
     let fixture = TableFixture::start(None).await;
     let position = fixture.feed_position().await;
-    let (read, ()) = tokio::join!(biased; fixture.follow(Some(&position), 20), fixture.recreate_table());
+    let (read, ()) = tokio::join!(biased; fixture.read_feed(Some(&position), 20), fixture.recreate_table());
     assert!(matches!(read, Err(Problem::ChangesGone | Problem::NotFound { object: "table" })), "{read:?}");
 }
 
@@ -164,7 +163,7 @@ async fn waiting_requests_fail_when_session_ends() {
         let put = RecordChange::Put([("age".to_owned(), json!(1))].into());
         let (followed, read, written, ()) = tokio::join!(
             biased;
-            fixture.follow(Some(&position), 20),
+            fixture.read_feed(Some(&position), 20),
             fixture.topics.records.get_record(requester, &path, &options),
             fixture.write(PEOPLE, &keys, put, fixture.future_token()),
             end_session
@@ -176,7 +175,7 @@ async fn waiting_requests_fail_when_session_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_requests_respect_retired_field() {
+async fn waiting_requests_neither_read_nor_write_newly_retired_field() {
     let fixture = TableFixture::start(None).await;
     fixture.put(PEOPLE, "ann", json!({"age": 7})).await;
     let path = ann_path();

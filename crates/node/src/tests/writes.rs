@@ -74,7 +74,7 @@ async fn insert_is_idempotent_and_patch_checks_condition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn table_check_lists_obstacles_only_to_readers() {
+async fn schema_change_check_shows_violating_records_only_to_readers() {
     let fixture = TableFixture::start(None).await;
     fixture.put(PEOPLE, "a", json!({"name": "Anne", "city": "3000", "age": 17})).await;
     fixture.put(PEOPLE, "b", json!({"name": "\u{c4}NNE", "city": "4000", "age": 30})).await;
@@ -114,7 +114,7 @@ async fn table_check_lists_obstacles_only_to_readers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn record_expiry_waits_for_holds_and_regions() {
+async fn record_expiry_waits_for_legal_holds_and_unreachable_regions() {
     let cluster = TestCluster::start(&[1, 1, 1]).await;
     let home = cluster.node(1);
     let tenant = home.control().tenant(ACME).unwrap().id;
@@ -164,7 +164,7 @@ async fn record_expiry_waits_for_holds_and_regions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn erased_stock_is_written_off_after_late_change() {
+async fn late_decrement_of_erased_bounded_counter_is_reset_to_minimum() {
     let fixture = TableFixture::start(None).await;
     let node = &fixture.node;
     let table = TableId::new(1);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use transport::Peer;
 
 #[tokio::test(start_paused = true)]
-async fn self_test_fails_if_foreign_zone_is_admitted() {
+async fn zone_self_test_fails_if_foreign_zone_is_admitted() {
     let cluster = TestCluster::start(&[1]).await;
     let node = cluster.node(1);
     let router = |zone: &str| {

@@ -29,7 +29,7 @@ async fn start_with_agreement(duration_ms: u64) -> Globex {
 
 // Invariant (access): A field that a purpose may not use is in no response.
 #[tokio::test(start_paused = true)]
-async fn category_outside_purpose_is_in_no_response() {
+async fn field_not_allowed_for_purpose_appears_in_no_response() {
     let globex = start_with_agreement(DAY_MS).await;
     assert_eq!(globex.read_record("mia", "payroll").await, Some(json!({"name": "Kim"})));
     for path in ["/records", "/records/k/versions"] {
@@ -52,7 +52,7 @@ async fn category_outside_purpose_is_in_no_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn service_account_needs_agreed_purpose() {
+async fn service_account_needs_purpose_listed_in_processing_agreement() {
     let globex = start_with_agreement(DAY_MS).await;
     let read = format!("GET {PAYROLL}/records/k");
     assert_refused(&globex.send(&globex.billing_secret, &read, Null).await, 403, "has no purpose");
@@ -63,7 +63,7 @@ async fn service_account_needs_agreed_purpose() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn categories_follow_renamed_fields() {
+async fn data_categories_stay_with_renamed_fields() {
     let globex = start_with_agreement(DAY_MS).await;
     let swap = json!({"rename_fields": {"name": "salary", "salary": "name"}});
     let changed = globex.client.as_user("ada").send_json("PATCH", PAYROLL, &[("if-match", "*")], swap).await;
@@ -72,7 +72,7 @@ async fn categories_follow_renamed_fields() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn table_swap_carries_categories_unless_they_conflict() {
+async fn swapping_tables_keeps_data_categories_and_rejects_conflicts() {
     let globex = start_with_agreement(DAY_MS).await;
     let swap = json!({"swap_with": "calls"});
     put_entry(&globex, "ada", "categories/calls", json!({"*": "contact"})).await;

@@ -77,7 +77,7 @@ fn block_row_count(client: &Client) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn alerts_block_nothing_by_default() {
+async fn alerts_add_nothing_to_blocklist_by_default() {
     let [carol] = start(["eu"], "").await;
     send_event(&carol, 0, ATTACKER, 0).await;
     wait_until(async || carol.get("/v1/alerts?rule=r0").await.json()["alerts"][0].as_object().map(|_| ())).await;
@@ -86,7 +86,7 @@ async fn alerts_block_nothing_by_default() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn alert_sets_audited_block_that_expires() {
+async fn alert_creates_audited_address_block_that_expires() {
     let [carol] = start(["eu"], BLOCKING_CONFIG).await;
     assert_eq!(block_by_alert(&carol, ATTACKER).await, [ATTACKER]);
     let alert = carol.get("/v1/alerts?rule=r0").await.json()["alerts"][0]["id"].as_str().unwrap().to_owned();
@@ -106,7 +106,7 @@ async fn alert_sets_audited_block_that_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn exempt_old_or_unlisted_alerts_block_nothing() {
+async fn blocklist_ignores_exempt_addresses_old_alerts_and_unlisted_rules() {
     let [carol] = start(["eu"], &format!("{BLOCKING_CONFIG}spare = ['198.51.100.0/24']")).await;
     send_event(&carol, 0, "203.0.113.1", 3_600_000).await;
     send_event(&carol, 1, "203.0.113.2", 0).await;
@@ -120,7 +120,7 @@ async fn exempt_old_or_unlisted_alerts_block_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn exempting_address_lifts_block_with_audit_entry() {
+async fn exempting_address_removes_it_from_blocklist_with_audit_entry() {
     let [carol] = start(["eu"], "").await;
     assert_eq!(carol.post("/v1/blocks", manual_block(&carol, ATTACKER)).await.status, 201);
     assert_eq!(blocklist(&carol).await, [ATTACKER]);
@@ -131,7 +131,7 @@ async fn exempting_address_lifts_block_with_audit_entry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lifted_block_stays_lifted_after_lease_change() {
+async fn unblocked_address_stays_unblocked_after_task_lease_is_reassigned() {
     let [eu, us] = start(["eu", "us"], BLOCKING_CONFIG).await;
     block_by_alert(&eu, ATTACKER).await;
     wait_until(async || (blocklist(&us).await == [ATTACKER]).then_some(())).await;
@@ -144,7 +144,7 @@ async fn lifted_block_stays_lifted_after_lease_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn blocklist_is_per_tenant_and_firewall_only_reads() {
+async fn blocklist_is_per_tenant_and_read_only_for_firewall_role() {
     let [carol] = start(["eu"], BLOCKING_CONFIG).await;
     let sven = carol.add_user("sven", "acme", Grant::unrestricted(Role::Soc)).await;
     assert_eq!(block_by_alert(&sven, ATTACKER).await, [ATTACKER]);
@@ -161,7 +161,7 @@ async fn blocklist_is_per_tenant_and_firewall_only_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deleted_tenant_blocks_are_erased_after_grace_period() {
+async fn blocklist_of_deleted_tenant_is_erased_after_grace_period() {
     let [carol] = start(["eu"], "").await;
     let sven = carol.add_user("sven", "acme", Grant::unrestricted(Role::Soc)).await;
     assert_eq!(sven.post("/v1/blocks", manual_block(&sven, ATTACKER)).await.status, 201);
@@ -176,7 +176,7 @@ async fn deleted_tenant_blocks_are_erased_after_grace_period() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn manual_block_requires_address_expiry_and_reason() {
+async fn manual_blocklist_entry_requires_valid_address_expiry_and_reason() {
     let [carol] = start(["eu"], "").await;
     for (member, value) in [
         ("address", json!("pbx.example")),
@@ -198,7 +198,7 @@ fn saved_search() -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn single_region_tenant_gets_only_automatic_blocks() {
+async fn single_region_tenant_gets_only_automatic_blocklist_entries() {
     let [carol, _us] = start(["eu", "us"], BLOCKING_CONFIG).await;
     let created =
         carol.post("/v1/tenants", json!({"name": "bolt", "continuity_class": 1, "allowed_regions": ["eu"]})).await;
@@ -214,7 +214,7 @@ async fn single_region_tenant_gets_only_automatic_blocks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subject_search_finds_legacy_block_audit_entries() {
+async fn data_subject_search_finds_address_in_legacy_blocklist_audit_entries() {
     let network = MemoryNetwork::new(7);
     let rules = RuleSnapshot::new(std::sync::Arc::default());
     let [alice] = Client::start_with_groups(&network, ["eu"], 4, model::PlantedDefect::NONE, rules).await;
@@ -232,7 +232,7 @@ async fn subject_search_finds_legacy_block_audit_entries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tenant_erasure_removes_searches_and_blocked_addresses() {
+async fn tenant_erasure_removes_saved_searches_and_blocked_addresses() {
     let network = MemoryNetwork::new(7);
     let rules = RuleSnapshot::new(std::sync::Arc::default());
     let [alice] = Client::start_with_groups(&network, ["eu"], 4, model::PlantedDefect::NONE, rules).await;
@@ -258,7 +258,7 @@ async fn tenant_erasure_removes_searches_and_blocked_addresses() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_analyst_manages_tenant_blocks() {
+async fn platform_analyst_can_manage_blocklists_of_tenants() {
     let [carol] = start(["eu"], BLOCKING_CONFIG).await;
     let sue = carol.add_user("sue", "acme", Grant::unrestricted(Role::Soc)).await;
     block_by_alert(&sue, ATTACKER).await;

@@ -42,7 +42,7 @@ fn check_seeds(seeds: Range<u64>) {
 
 // Invariant (access): A category stays with its values through every change of tables and fields.
 #[test]
-fn hidden_category_never_leaks_in_random_histories() {
+fn hidden_data_category_never_leaks_across_random_schema_changes() {
     check_seeds(0..6);
 }
 

@@ -18,7 +18,7 @@ async fn add_field(globex: &Globex, name: &str) -> TestResponse {
 
 // Invariant (access): Only the approved change runs, once.
 #[tokio::test(start_paused = true)]
-async fn only_approved_change_runs_and_only_once() {
+async fn approval_permits_only_the_proposed_table_change_once() {
     let globex = Globex::start().await;
     expect_ok(&add_field(&globex, "alone").await);
     put_entry(&globex, "ada", "safeguard/changes", json!({})).await;
@@ -35,7 +35,7 @@ async fn only_approved_change_runs_and_only_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn key_rotation_needs_approval_but_placing_hold_does_not() {
+async fn key_rotation_needs_approval_but_placing_legal_hold_does_not() {
     let globex = Globex::start().await;
     put_entry(&globex, "carol", "safeguard/changes", json!({})).await;
     assert_refused(&globex.send("carol", ROTATE_KEYS, json!({})).await, 403, "no other approver");
@@ -67,7 +67,7 @@ async fn appoint_signer(globex: &Globex) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn release_requires_passing_reports_and_valid_signer() {
+async fn release_sign_off_requires_passing_test_reports_and_valid_signer() {
     let globex = Globex::start().await;
     let create_release = "POST /v1/releases";
     let test_report = "test result: ok. 7 passed; 0 failed";

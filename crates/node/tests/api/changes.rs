@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 const TABLES: &str = "/v1/tenants/acme/tables";
 
 #[tokio::test(start_paused = true)]
-async fn table_copy_has_source_description() {
+async fn copied_table_has_same_definition_as_its_source() {
     let alice = Client::start("alice").await;
     let fields = json!([{"name": "until", "kind": "time"}, {"name": "call", "kind": "text", "references": "calls"},
         {"name": "seats", "kind": "int", "merge": "counter", "minimum": 0}]);
@@ -60,7 +60,7 @@ async fn change_with_stale_etag_returns_412() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_of_two_concurrent_changes_returns_412() {
+async fn one_of_two_concurrent_updates_with_same_etag_returns_412() {
     let alice = Client::start("alice").await;
     let platform_admin = alice.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let policy = |title: &str| json!({"title": title, "fields": {"subject": "workplace"}});
@@ -119,7 +119,7 @@ async fn bodyless_routes_reject_request_body() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn adding_existing_field_keeps_its_rules() {
+async fn adding_existing_field_again_keeps_its_constraints() {
     let alice = Client::start("alice").await;
     let calls = format!("{TABLES}/calls");
     let add = async |field: Value| alice.send_json("PATCH", &calls, &[], json!({"add_fields": [field]})).await;

@@ -45,7 +45,7 @@ async fn list_records(client: &Client) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dry_run_counts_differences_without_writing() {
+async fn transaction_dry_run_reports_differences_without_writing() {
     let alice = start_with_people().await;
     let before = list_records(&alice).await;
     let rows = [("a", "Ann"), ("b", "Bob"), ("c", "Cy")];
@@ -66,7 +66,7 @@ async fn dry_run_counts_differences_without_writing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dry_run_enforces_rules_and_is_audited() {
+async fn transaction_dry_run_enforces_constraints_and_is_audited() {
     let alice = start_with_people().await;
     let dry_run = async |operation: Value| transact(&alice, "dry_run", &[operation]).await;
     assert_refused(&dry_run(upsert_operation("c", json!({"blocked": true}))).await, 422, "needs a value");
@@ -92,7 +92,7 @@ async fn dry_run_enforces_rules_and_is_audited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn comparison_ignores_empty_patches_and_hidden_fields() {
+async fn transaction_comparison_ignores_empty_patches_and_hidden_fields() {
     let alice = start_with_people().await;
     let before = list_records(&alice).await;
     assert_eq!(

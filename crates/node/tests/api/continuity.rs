@@ -46,7 +46,7 @@ async fn differences(client: &Client) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn analysis_requires_platform_role_and_known_measures() {
+async fn applying_impact_analysis_requires_platform_role_and_known_measures() {
     let carol = Client::start("carol").await;
     assert_eq!(apply_analysis(&carol.as_user("alice"), BIA).await.status, 403);
     assert_refused(
@@ -66,7 +66,7 @@ async fn analysis_requires_platform_role_and_known_measures() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn diff_reports_silent_nodes_new_tables_and_rpo() {
+async fn impact_analysis_diff_shows_unreported_nodes_new_tables_and_changed_rpo() {
     let carol = Client::start("carol").await;
     expect_ok(&apply_analysis(&carol, BIA).await);
     assert_eq!(differences(&carol).await, ["eu-1"]);
@@ -84,7 +84,7 @@ async fn diff_reports_silent_nodes_new_tables_and_rpo() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn strictest_asset_sets_tenant_rpo_once_reapplied() {
+async fn strictest_asset_determines_tenant_rpo_once_impact_analysis_is_reapplied() {
     let [alice, _us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
     let carol = alice.as_user("carol");
     let safeguard = json!({"title": "RPO", "fields": {"mode": "wait"}});
@@ -112,7 +112,7 @@ async fn strictest_asset_sets_tenant_rpo_once_reapplied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn drill_import_is_atomic_and_latest_drill_counts() {
+async fn drill_import_is_atomic_and_uses_the_latest_drill() {
     let carol = Client::start("carol").await;
     expect_ok(&apply_analysis(&carol, BIA).await);
     let report = |age_s: u64, outage_ms: u64| {
@@ -154,7 +154,7 @@ async fn peer_from_other_zone_is_refused_and_audited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rpo_safeguard_requires_regions_analysis_and_mode() {
+async fn rpo_safeguard_requires_two_regions_impact_analysis_and_mode() {
     let put_safeguard = async |client: &Client, fields: Value| {
         client
             .send_json("PUT", "/v1/registers/safeguard/recovery-point", &[], json!({"title": "RPO", "fields": fields}))

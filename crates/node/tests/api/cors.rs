@@ -14,7 +14,7 @@ async fn preflight(client: &Client, path: &str, origin: &str) -> TestResponse {
 }
 
 #[tokio::test(start_paused = true)]
-async fn configured_origin_is_allowed() {
+async fn cors_allows_configured_origin() {
     let mut client = Client::start("alice").await.with_origins(&["https://APP.example.com/", "http://localhost:5173"]);
     let response = client.send("GET", "/v1/me", &[("origin", APP_ORIGIN)], "").await;
     assert_eq!((response.status.as_u16(), response.header("access-control-allow-origin")), (200, APP_ORIGIN));
@@ -37,7 +37,7 @@ async fn configured_origin_is_allowed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unknown_origin_is_refused_with_reason() {
+async fn cors_refuses_unknown_origin_with_reason() {
     let client = Client::start("alice").await;
     for client in [client.clone(), client.with_origins(&[APP_ORIGIN])] {
         let response = preflight(&client, "/v1/me", "https://evil.example").await;

@@ -63,7 +63,7 @@ async fn site_outside_eea_needs_transfer_safeguard() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn user_cannot_clear_own_device_failure() {
+async fn user_cannot_clear_failed_check_of_own_device() {
     let globex = Globex::start_strict().await;
     put_entry(&globex, "ada", "device/laptop", json!({"user": "hal"})).await;
     let attest = async |actor, passed: bool| {
@@ -80,7 +80,7 @@ async fn user_cannot_clear_own_device_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn undated_import_is_no_evidence() {
+async fn device_import_without_date_does_not_count_as_evidence() {
     let globex = Globex::start().await;
     put_entry(&globex, "carol", "device/laptop", json!({})).await;
     let carol = globex.client.as_user("carol");
@@ -99,7 +99,7 @@ async fn undated_import_is_no_evidence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn inbox_and_refusal_list_all_pending_actions() {
+async fn inbox_and_withheld_role_message_show_all_pending_actions() {
     let globex = Globex::start().await;
     let inbox_actions = async |login| {
         let items = globex.send_ok(login, "GET /v1/inbox", Null).await["items"].take();

@@ -234,7 +234,7 @@ async fn status_shows_deadlines_within_caller_scope() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn last_admin_expiry_notifies_early_and_alarms_late() {
+async fn expiring_last_admin_grant_causes_reminder_first_and_alert_later() {
     let globex = Globex::start().await;
     globex
         .edit_policy(|policy| {
@@ -274,7 +274,7 @@ async fn last_admin_expiry_notifies_early_and_alarms_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn secret_extension_needs_approval_and_valid_secret() {
+async fn extending_service_account_secret_needs_approval_and_unexpired_secret() {
     let globex = Globex::start_strict().await;
     let extend = json!({"extend": true});
     for login in ["sam", "carol", &globex.billing_secret] {
@@ -302,7 +302,7 @@ async fn secret_extension_needs_approval_and_valid_secret() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rotation_with_revoke_invalidates_earlier_secrets() {
+async fn secret_rotation_with_revoke_flag_invalidates_earlier_secrets() {
     let globex = Globex::start().await;
     let mut secrets = vec![globex.billing_secret.clone()];
     for (query, working) in [("", &[true, true][..]), ("?revoke=true", &[false, false, true])] {

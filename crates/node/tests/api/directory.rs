@@ -183,7 +183,7 @@ async fn entra_id_login_matches_object_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ambiguous_external_id_cannot_log_in() {
+async fn sso_login_is_refused_when_external_id_is_ambiguous() {
     let acme = Acme::start().await;
     expect_status(201, &acme.directory.post(USERS, json!({"userName": "eve", "externalId": OBJECT_ID})).await);
     let acme = acme.with_provider(ENTRA_SETTINGS).await;
@@ -191,7 +191,7 @@ async fn ambiguous_external_id_cannot_log_in() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn external_id_used_for_login_is_unique() {
+async fn scim_rejects_duplicate_external_id_when_sso_uses_it() {
     let acme = Acme::start().await.with_provider(ENTRA_SETTINGS).await;
     expect_status(409, &acme.directory.post(USERS, json!({"userName": "eve", "externalId": OBJECT_ID})).await);
     expect_status(201, &acme.directory.post(USERS, json!({"userName": "eve"})).await);
@@ -236,7 +236,7 @@ async fn strict_sso_login_requires_provider_or_local_mfa() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn provider_list_requires_console_redirect() {
+async fn sso_provider_list_includes_only_providers_with_console_redirect() {
     let settings = "[oidc.bolt]\ntenant = 'bolt'\nclient_id = 'us'\nissuer = 'https://id.bolt.example'\n\
                     redirect_uris = ['https://eu-1.example:7401/console']";
     let acme = Acme::start().await.with_provider(settings).await;
@@ -272,7 +272,7 @@ fn rename_and_deactivate(name: &str) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaver_is_disabled_while_rename_awaits_approval() {
+async fn scim_deactivation_applies_while_accompanying_rename_awaits_approval() {
     let acme = Acme::start().await;
     let grants = json!({"grants": [{"role": "tenant-admin"}]});
     expect_status(201, &acme.directory.post(USERS, json!({"userName": "sue"})).await);
@@ -302,7 +302,7 @@ async fn leaver_is_disabled_while_rename_awaits_approval() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaver_is_disabled_despite_rename_conflict() {
+async fn scim_deactivation_applies_despite_conflicting_rename() {
     let acme = Acme::start().await;
     expect_status(201, &acme.directory.post(USERS, json!({"userName": "sue"})).await);
     expect_status(409, &acme.patch(DANA, rename_and_deactivate("sue")).await);
@@ -310,7 +310,7 @@ async fn leaver_is_disabled_despite_rename_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn directory_reenables_only_legacy_accounts_it_disabled() {
+async fn scim_reenables_legacy_account_only_if_scim_disabled_it() {
     let acme = Acme::start().await;
     let activate =
         async |is_active: bool| acme.patch(DANA, json!([{"op": "replace", "value": {"active": is_active}}])).await;

@@ -42,7 +42,7 @@ async fn unconvertible_text_is_marked_after_type_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn losing_write_under_old_merge_rule_is_conflict() {
+async fn write_that_loses_under_old_merge_rule_is_recorded_as_conflict() {
     let network = MemoryNetwork::new(7);
     let [eu, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
     patch(&eu, "l", json!({"a": 1})).await;
@@ -68,7 +68,7 @@ async fn losing_write_under_old_merge_rule_is_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn winning_hidden_default_records_conflict() {
+async fn conflict_is_recorded_when_hidden_field_default_overwrites_value() {
     let network = MemoryNetwork::new(7);
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
     change_field(&eu, "", json!({"name": "b", "kind": "text", "default": "none"})).await;

@@ -138,14 +138,14 @@ impl Client {
         defect: model::PlantedDefect,
         rules: RuleSnapshot,
     ) -> [Self; N] {
-        let head = "name = 'test'\nenvironment = 'development'\npartitions = 4\ndetection_shards = 1\n";
+        let header = "name = 'test'\nenvironment = 'development'\npartitions = 4\ndetection_shards = 1\n";
         let region = |(id, name)| {
             let addresses = format!("link = '127.0.0.{id}:1'\napi = '127.0.0.{id}:2'\nmetrics = '127.0.0.{id}:3'");
             format!(
                 "[[regions]]\nid = {id}\nname = '{name}'\n[[regions.nodes]]\nid = {id}\nname = '{name}-1'\n{addresses}\n"
             )
         };
-        let cluster = format!("{head}groups = {groups}\n") + &(1..).zip(regions).map(region).collect::<String>();
+        let cluster = format!("{header}groups = {groups}\n") + &(1..).zip(regions).map(region).collect::<String>();
         let cluster = Arc::new(Cluster::parse(&cluster).unwrap());
         let clock = Arc::new(VirtualClock(Instant::now(), AtomicU64::new(0)));
         let mut clients = Vec::new();
@@ -176,10 +176,10 @@ impl Client {
         let engine = Arc::new(storage::MemoryEngine::auto_sync());
         let (publisher, rules) = tokio::sync::watch::channel(rules);
         let settings = TopicSettings {
-            session_ms: SESSION_MS,
+            session_lifetime_ms: SESSION_MS,
             password_cost: HashCost::Cheap,
             rules,
-            addresses: None,
+            country_lookup: None,
             sinks: Vec::new(),
             backup: None,
             blobs: Some(Arc::new(blobs::files::MemoryFiles::new(Arc::clone(&clock)))),
@@ -212,12 +212,12 @@ impl Client {
         let node = Arc::clone(&running.node);
         let topics = Arc::clone(&running.topics);
         let folder = tempfile::tempdir().unwrap();
-        let files = encryption::FileCipher::plain();
+        let cipher = encryption::FileCipher::plain();
         let config = Default::default();
         let data_dir = folder.path().to_owned();
         topics.open_archive(&Default::default(), None, Default::default()).await.unwrap();
         let gate = pipeline::gate::Gate::new(pipeline::gate::ExposureGateState::Open);
-        let intake = Intake::load(&config, (&data_dir, &files), Arc::default(), &clock, &gate).unwrap();
+        let intake = Intake::load(&config, (&data_dir, &cipher), Arc::default(), &clock, &gate).unwrap();
         let pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await.unwrap();
         let router = build_router(&topics, &[]);
         let _running = Arc::new((running, pipeline, publisher, folder));

@@ -111,7 +111,7 @@ async fn legal_hold_retains_overwritten_and_deleted_versions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn agreement_expires_audit_values_but_not_entries() {
+async fn agreement_retention_removes_values_from_audit_log_but_keeps_entries() {
     let alice = Client::start("alice").await;
     assert_eq!(alice.node.control().audit_values_ms(model::TenantId::PLATFORM), 1_096 * DAY_MS);
     alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
@@ -159,7 +159,7 @@ async fn refused_read_is_audited_as_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recipient_account_reads_count_as_deliveries() {
+async fn reads_by_recipient_account_are_recorded_as_deliveries() {
     let alice = start_with_recipients().await;
     let letters = create_bucket_with_recording(&alice, "letters", "contact").await;
     let cards = create_bucket_with_recording(&alice, "cards", "payment").await;
@@ -178,7 +178,7 @@ async fn recipient_account_reads_count_as_deliveries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recording_copy_keeps_category_and_age() {
+async fn copied_recording_keeps_its_data_category_and_age() {
     let alice = start_with_recipients().await;
     let letters = create_bucket_with_recording(&alice, "letters", "contact").await;
     create_bucket_with_recording(&alice, "cards", "payment").await;
@@ -186,15 +186,15 @@ async fn recording_copy_keeps_category_and_age() {
     put_attested_entry(&alice, "acme", ("agreement", "dpa"), terms).await;
     put_attested_entry(&alice, "acme", ("application", "bob"), "purpose=support").await;
     wait_days(&alice, 8).await;
-    let topic = &alice.topics.recordings;
-    let principal = alice.as_user("alice").principal().await;
-    let from = topic.authorize_bucket(&principal, Action::RecordRead, "cards").await.unwrap();
-    let to = topic.authorize_bucket(&principal, Action::RecordWrite, "letters").await.unwrap();
-    let source = topic.find_version(&principal, &from, "call", None).await.unwrap();
-    let mut incoming = topic.open_writer(&to, Some(4)).await.unwrap().with_source(&from, &source);
-    incoming.write(b"RIFF").await.unwrap();
+    let recordings = &alice.topics.recordings;
+    let requester = alice.as_user("alice").principal().await;
+    let from = recordings.authorize_bucket(&requester, Action::RecordRead, "cards").await.unwrap();
+    let to = recordings.authorize_bucket(&requester, Action::RecordWrite, "letters").await.unwrap();
+    let source = recordings.find_version(&requester, &from, "call", None).await.unwrap();
+    let mut writer = recordings.open_writer(&to, Some(4)).await.unwrap().with_source(&from, &source);
+    writer.write(b"RIFF").await.unwrap();
     let new_object = NewObject { name: "call-copy".into(), ..NewObject::default() };
-    topic.put_object(&principal, &to, new_object, &Precondition::Unconditional, incoming).await.unwrap();
+    recordings.put_object(&requester, &to, new_object, &Precondition::Unconditional, writer).await.unwrap();
 
     let copy = format!("{letters}-copy");
     assert_eq!(
@@ -213,7 +213,7 @@ async fn recording_copy_keeps_category_and_age() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn processing_record_lists_retention_of_every_location() {
+async fn record_of_processing_shows_retention_of_every_storage_location() {
     let alice = start_with_recipients().await;
     let record = alice.topics.processing.processing_record(None, 0..u64::MAX).unwrap();
     let retentions = record.tenants[0]
@@ -230,7 +230,7 @@ async fn processing_record_lists_retention_of_every_location() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn erasure_reaches_table_copies_but_not_source() {
+async fn erasure_propagates_from_table_to_its_copies_but_not_back() {
     let alice = Client::start("alice").await;
     for key in ["k", "l", "m"] {
         write_call(&alice, key, "x").await;
@@ -277,7 +277,7 @@ async fn erased_key_is_unwritable_until_all_regions_finish() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn category_correction_reaches_copies_but_not_source() {
+async fn data_category_change_propagates_to_table_copies_but_not_back() {
     let alice = start_with_recipients().await;
     copy_calls(&alice).await;
     let categories = |name: &str| {
@@ -296,7 +296,7 @@ async fn category_correction_reaches_copies_but_not_source() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn category_correction_reaches_renamed_field_of_copy() {
+async fn data_category_change_reaches_renamed_field_of_table_copy() {
     let alice = start_with_recipients().await;
     copy_calls(&alice).await;
     send_ok(&alice, &format!("PATCH {TENANT}/tables/before"), json!({"rename_fields": {"b": "remark"}})).await;
@@ -308,7 +308,7 @@ async fn category_correction_reaches_renamed_field_of_copy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delivery_is_stored_before_export_responds() {
+async fn export_to_recipient_is_recorded_before_response_is_sent() {
     let alice = start_with_recipients().await;
     expect_ok(&export(&alice, RECORD, "bank").await);
     let stored = alice.node.json_records::<Value>(machine::control::platform::DELIVERIES, "").unwrap();
@@ -366,7 +366,7 @@ async fn legal_hold_retains_conflicts_and_audit_entries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn agreement_and_hold_govern_archive_and_dead_letters() {
+async fn agreement_and_legal_hold_determine_archive_and_dead_letter_retention() {
     let alice = start_with_recipients().await;
     let archive = alice.topics.search.archive_worker().unwrap();
     let letters = DeadLetterAudit(Arc::clone(&alice.node));
@@ -388,7 +388,7 @@ async fn agreement_and_hold_govern_archive_and_dead_letters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subject_search_counts_held_events_and_alerts() {
+async fn data_subject_search_includes_events_and_alerts_under_legal_hold() {
     let alice = Client::start("alice").await;
     send_ok(&alice.as_user("carol"), "PATCH /v1/retention", json!({"holds": [{"tenant": "acme", "reason": "file 7"}]}))
         .await;

@@ -43,7 +43,7 @@ async fn start_with_incident() -> (Client, String) {
 }
 
 /// Returns carol's last entry in the history of an incident.
-fn last_note(incident: &TestResponse) -> Value {
+fn last_history_entry(incident: &TestResponse) -> Value {
     assert_eq!(incident.status, 200, "{}", incident.text());
     incident.json()["history"].as_array().unwrap().iter().rfind(|note| note["actor"] == "carol").unwrap().clone()
 }
@@ -53,18 +53,18 @@ async fn incident_can_be_acknowledged_assigned_and_closed() {
     let (client, id) = start_with_incident().await;
     let post = async |action: &str, body: Value| client.post(&format!("/v1/incidents/{id}/{action}"), body).await;
     assert_eq!(client.get("/v1/incidents?status=open&limit=5").await.json()["incidents"][0]["status"], "new");
-    assert_eq!(last_note(&post("acknowledge", json!({})).await)["act"], "acknowledged");
-    assert_eq!(last_note(&post("assign", json!({"assignee": "bob"})).await)["text"], "bob");
-    assert_eq!(last_note(&post("comments", json!({"text": "seen"})).await)["act"], "commented");
+    assert_eq!(last_history_entry(&post("acknowledge", json!({})).await)["act"], "acknowledged");
+    assert_eq!(last_history_entry(&post("assign", json!({"assignee": "bob"})).await)["text"], "bob");
+    assert_eq!(last_history_entry(&post("comments", json!({"text": "seen"})).await)["act"], "commented");
     assert_eq!(post("close", json!({"cause": "c"})).await.problem_type(), "invalid");
     assert_eq!(post("close", json!({"cause": "c", "actions": " "})).await.problem_type(), "invalid");
     let closed = post("close", json!({"cause": "c", "actions": "a"})).await;
-    assert_eq!((&last_note(&closed)["act"], &closed.json()["id"]), (&json!("closed"), &json!(id)));
+    assert_eq!((&last_history_entry(&closed)["act"], &closed.json()["id"]), (&json!("closed"), &json!(id)));
     assert_eq!(client.get("/v1/incidents/a%20b").await.problem_type(), "not-found");
 }
 
 #[tokio::test(start_paused = true)]
-async fn incident_list_filters_and_returns_304_if_unchanged() {
+async fn incident_list_applies_filters_and_returns_304_if_unchanged() {
     let (client, id) = start_with_incident().await;
     raise_alert(&client, 2, Severity::High).await;
     let query = "status=new,on_hold&severity=low&priority=low&assignee=&entity=user:user1&text=login&sort=risk&limit=1";
@@ -122,10 +122,10 @@ async fn incident_actions_validate_their_bodies() {
         ("merge", json!({"incidents": [second, third]}), "merged"),
     ];
     for (action, body, act) in valid {
-        assert_eq!(last_note(&post(action, body).await)["act"], act);
+        assert_eq!(last_history_entry(&post(action, body).await)["act"], act);
     }
-    let split = last_note(&post("split", json!({"alerts": [alert], "why": "another"})).await);
-    let undone = last_note(&post("undo", json!({"change": split["id"], "why": "wrong"})).await);
+    let split = last_history_entry(&post("split", json!({"alerts": [alert], "why": "another"})).await);
+    let undone = last_history_entry(&post("undo", json!({"change": split["id"], "why": "wrong"})).await);
     assert_eq!((&split["act"], &undone["act"]), (&json!("split"), &json!("undone")));
     let invalid = [
         ("status", json!({"status": "acknowledged"})),
@@ -144,7 +144,7 @@ async fn incident_actions_validate_their_bodies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mute_can_be_created_listed_and_deleted() {
+async fn alert_mute_can_be_created_listed_and_deleted() {
     let client = Client::start("carol").await;
     let created = client.post("/v1/mutes", json!({"rule": "r0", "until_ms": TOMORROW_MS, "why": "test"})).await;
     assert_eq!(created.status, 201);

@@ -73,7 +73,7 @@ async fn sign_review(auditor: &Client, review: &Value) -> crate::fixture::TestRe
 }
 
 #[tokio::test(start_paused = true)]
-async fn oversized_review_is_signed_in_contiguous_parts() {
+async fn oversized_log_review_is_signed_in_contiguous_parts() {
     let carol = Client::start("carol").await;
     for number in 0..510 {
         let draft = AuditDraft { user: Some(format!("u{number}")), ..AuditDraft::new(audit::Action::LoginFailed) };
@@ -93,7 +93,7 @@ async fn oversized_review_is_signed_in_contiguous_parts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn overdue_review_starts_where_last_ended() {
+async fn overdue_log_review_starts_where_previous_review_ended() {
     let carol = Client::start("carol").await;
     let last_ms = carol.node.now_ms() - 10 * 7 * 86_400_000;
     let last = carol.get(&format!("{FAILED_LOGINS}?until_ms={last_ms}")).await.json();
@@ -102,7 +102,7 @@ async fn overdue_review_starts_where_last_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tenant_log_has_platform_reads_and_denials() {
+async fn tenant_audit_log_shows_reads_and_denials_of_platform_staff() {
     let carol = start().await;
     let otto = create_user(&carol, "otto", "acme", Role::Auditor).await;
     let sam = create_user(&carol, "sam", "platform", Role::Soc).await;
@@ -122,7 +122,7 @@ async fn tenant_log_has_platform_reads_and_denials() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tenant_log_omits_accounts_of_other_tenants() {
+async fn tenant_audit_log_omits_accounts_of_other_tenants() {
     let carol = start().await;
     let otto = create_user(&carol, "otto", "acme", Role::Auditor).await;
     let tom = create_user(&carol, "tom", "bolt", Role::TenantAdmin).await;
@@ -133,7 +133,7 @@ async fn tenant_log_omits_accounts_of_other_tenants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tenant_log_has_platform_views_of_alerts_and_erasures() {
+async fn tenant_audit_log_shows_platform_staff_viewing_alerts_and_erasures() {
     let carol = start().await;
     let otto = create_user(&carol, "otto", "acme", Role::Auditor).await;
     let id = raise_alert(&carol, "other", &["acme", "bolt"], Some(("src_endpoint.ip", "192.0.2.9"))).await;
@@ -189,7 +189,7 @@ async fn tenant_auditor_is_refused_log_verification_with_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn first_review_after_upgrade_or_restore_overlaps_previous() {
+async fn first_log_review_after_upgrade_or_restore_overlaps_previous_review() {
     let carol = Client::start("carol").await;
     let sign = async || {
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -213,7 +213,7 @@ async fn first_review_after_upgrade_or_restore_overlaps_previous() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delivery_list_returns_503_during_flush() {
+async fn delivery_list_returns_503_while_ledger_is_flushed() {
     let carol = Client::start("carol").await;
     let flush_guard = carol.node.lock_ledger().await;
     assert_eq!(carol.get("/v1/deliveries").await.status, 503);

@@ -58,7 +58,7 @@ async fn keys_by_page(client: &Client, list: &str, member: &str) -> Vec<String> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn index_with_hidden_field_serves_visible_prefix() {
+async fn index_containing_hidden_field_is_usable_for_visible_leading_columns() {
     let (alice, mia) = start_with_people(json!({"add_indexes": [["city", "salary"], ["salary"]]})).await;
     for (key, city, salary) in
         [("a", "Bern", 3), ("b", "Bern", 1), ("c", "Bern", 2), ("d", "Aarau", 9), ("e", "Chur", 0)]
@@ -134,7 +134,7 @@ async fn hidden_field_change_creates_no_visible_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hidden_field_rules_apply_only_to_new_records() {
+async fn hidden_field_defaults_and_constraints_apply_only_to_new_records() {
     let (alice, mia) =
         start_with_people(json!({"change_fields": [{"name": "salary", "kind": "int", "default": 7}]})).await;
     let overwrite = async |key: &str| {
@@ -160,7 +160,7 @@ async fn hidden_field_rules_apply_only_to_new_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unique_conflict_names_no_hidden_field() {
+async fn unique_violation_message_omits_hidden_field_names() {
     let (alice, mia) = start_with_people(json!({"add_unique_indexes": [["city", "salary"]]})).await;
     for (key, city) in [("a", "Bern"), ("b", "Chur")] {
         assert_eq!(put_person(&alice, key, json!({"city": city, "salary": 1})).await.status, 201);
@@ -172,7 +172,7 @@ async fn unique_conflict_names_no_hidden_field() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reference_reveals_no_hidden_table_or_record() {
+async fn reference_field_reveals_no_hidden_table_or_record() {
     let (alice, mia) =
         start_with_people(json!({"change_fields": [{"name": "city", "kind": "text", "references": "calls"}]})).await;
     for (key, fields, status) in [("hidden", json!({"a": 1}), 422), ("visible", json!({"b": "x"}), 201)] {
@@ -191,7 +191,7 @@ async fn reference_reveals_no_hidden_table_or_record() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn conflict_pages_skip_hidden_and_retired_fields() {
+async fn conflict_list_skips_hidden_and_retired_fields() {
     let network = MemoryNetwork::new(7);
     let list = "/v1/tenants/acme/conflicts?limit=2";
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
@@ -248,7 +248,7 @@ async fn table_swap_reveals_no_keys_to_admin() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copy_progress_shows_count_only_to_readers() {
+async fn table_copy_progress_shows_record_count_only_to_readers() {
     let network = MemoryNetwork::new(7);
     let [alice, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
     let tara = alice.add_user("tara", "acme", Grant::unrestricted(Role::TenantAdmin)).await;

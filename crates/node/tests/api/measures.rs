@@ -62,7 +62,7 @@ async fn set_audit_retention(carol: &Client, days: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fresh_cluster_lacks_evidence_and_lists_next_steps() {
+async fn measures_of_new_cluster_lack_evidence_and_show_next_steps() {
     let carol = Client::start("carol").await;
     let controls = expect_ok(&carol.get("/v1/controls").await);
     assert_eq!(
@@ -111,7 +111,7 @@ async fn measure_needs_recent_results_from_every_region() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn evidence_counts_by_date_and_hides_provider_names() {
+async fn measure_uses_latest_evidence_and_hides_provider_details_from_tenants() {
     const NAME: &str = "process/subject=incident-management/review";
     let carol = Client::start("carol").await;
     let process =
@@ -142,7 +142,7 @@ async fn evidence_counts_by_date_and_hides_provider_names() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn exception_needs_approver_and_never_satisfies_measure() {
+async fn risk_exception_needs_approval_and_never_marks_measure_satisfied() {
     let globex = Globex::start().await;
     let carol = globex.client.as_user("carol");
     let until_ms = START_MS + 30 * DAY_MS;
@@ -163,7 +163,7 @@ async fn exception_needs_approver_and_never_satisfies_measure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn broken_measure_is_audited_once_and_leaves_gap() {
+async fn failing_measure_is_audited_once_and_recorded_as_gap() {
     let carol = Client::start("carol").await;
     let break_count = async || {
         let list = expect_ok(&carol.get("/v1/audit/entries?action=control.break").await);

@@ -87,7 +87,7 @@ fn has_response_containing(pairs: &[(Exchange, Exchange)], caller: &str, route: 
 
 // Invariant (tenants): Data that a caller may not see changes none of its responses.
 #[test]
-fn hidden_data_changes_no_response() {
+fn responses_do_not_depend_on_data_hidden_from_caller() {
     let pairs = paired_exchanges(1, &[&[DRY_RUN_CALLER][..], &CALLERS[..]].concat(), |_| true);
     assert_same(1, &pairs);
     // Equal refusals alone would prove nothing.
@@ -106,14 +106,14 @@ fn hidden_data_changes_no_response() {
 }
 
 #[test]
-fn hidden_data_changes_no_response_across_seeds() {
+fn record_responses_do_not_depend_on_hidden_data_across_seeds() {
     for seed in 2..6 {
         assert_same(seed, &paired_exchanges(seed, &["anton"], |route| route.operation["tags"][0] == "records"));
     }
 }
 
 #[test]
-fn stores_differ_for_unrestricted_caller() {
+fn noninterference_test_stores_differ_for_unrestricted_caller() {
     let pairs = paired_exchanges(1, &["bob"], |route| route.serves_data() && route.method == "GET");
     for route in ["records", "records/{key}", "records/{key}/versions", "changes", "export"] {
         let route = format!("GET /tables/{{table}}/{route}");
@@ -122,7 +122,7 @@ fn stores_differ_for_unrestricted_caller() {
 }
 
 #[test]
-fn exceptions_cover_only_routes_without_data() {
+fn noninterference_test_exempts_only_routes_without_tenant_data() {
     let routes = Route::all();
     for prefix in EXCEPTIONS.iter().map(|(prefix, ..)| prefix).chain(FORBIDDEN_PREFIXES) {
         let matching: Vec<&Route> = routes.iter().filter(|route| route.path.starts_with(prefix)).collect();

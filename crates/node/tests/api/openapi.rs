@@ -31,7 +31,7 @@ fn operations() -> Vec<(String, String, Value)> {
 }
 
 #[test]
-fn document_matches_committed_file() {
+fn openapi_document_matches_committed_file() {
     let path = "../api/openapi.json";
     let text = format!("{}\n", serde_json::to_string_pretty(&*OPENAPI).unwrap());
     if std::env::var_os("UPDATE_OPENAPI").is_some() {
@@ -42,7 +42,7 @@ fn document_matches_committed_file() {
 }
 
 #[test]
-fn every_operation_declares_security() {
+fn every_openapi_operation_declares_security() {
     assert!(OPENAPI["openapi"].as_str().unwrap().starts_with("3.1"));
     for (method, path, operation) in operations() {
         let security = operation["security"].as_array().unwrap_or_else(|| panic!("{method} {path} says nothing"));
@@ -55,7 +55,7 @@ fn every_operation_declares_security() {
 }
 
 #[test]
-fn parameters_and_responses_are_described() {
+fn openapi_parameters_and_responses_have_descriptions() {
     for (method, path, operation) in operations() {
         let parameters = operation["parameters"].as_array().cloned().unwrap_or_default();
         let declared: BTreeSet<&str> = parameters
@@ -76,7 +76,7 @@ fn parameters_and_responses_are_described() {
 }
 
 #[test]
-fn operation_ids_are_unique() {
+fn openapi_operation_ids_are_unique() {
     let names: Vec<_> =
         operations().into_iter().map(|(_, _, operation)| operation["operationId"].to_string()).collect();
     assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
@@ -102,7 +102,7 @@ async fn non_public_operations_return_401_without_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn document_is_served() {
+async fn openapi_document_is_served_without_session() {
     let client = Client::start("alice").await.anonymous();
     let response = client.get("/v1/openapi.json").await;
     assert_eq!(response.json(), *OPENAPI);

@@ -22,7 +22,7 @@ fn page_keys(pages: &[Value], member: &str) -> Vec<String> {
 }
 
 #[test]
-fn pages_of_any_size_cover_whole_list() {
+fn pagination_returns_all_records_for_any_page_size() {
     let values = (proptest::collection::btree_set("[a-c]{1,3}", 0..20), 1..6, "[a-c]{1,2}");
     let table_count = Cell::new(0);
     for_each_value(24, values, async |client, (keys, limit, from)| {
@@ -42,7 +42,7 @@ fn pages_of_any_size_cover_whole_list() {
 
 // Invariant (tenants): A page token works only for its user, list and parameters.
 #[tokio::test(start_paused = true)]
-async fn token_is_bound_to_user_list_and_parameters() {
+async fn page_token_is_bound_to_user_list_and_parameters() {
     let client = Client::start("alice").await;
     client.create_table("notes").await;
     for key in ["secret-a", "secret-b"] {
@@ -92,7 +92,7 @@ async fn conflict_page_token_is_encrypted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn token_survives_key_rotation_until_key_is_retired() {
+async fn page_token_survives_key_rotation_until_key_is_retired() {
     use machine::control::ControlCommand;
     use machine::control::secrets::{SecretChange, SecretCommand};
     let client = Client::start("alice").await;
@@ -101,8 +101,12 @@ async fn token_survives_key_rotation_until_key_is_retired() {
     }
     let change = async |change| {
         let draft = machine::draft::AuditDraft::new(audit::Action::SessionKeyRotate);
-        let order = SecretCommand { change, effects: Vec::new() };
-        client.node.submit_control(&ControlCommand::Secrets { secret_command: Box::new(order), draft }).await.unwrap();
+        let secret_command = SecretCommand { change, effects: Vec::new() };
+        client
+            .node
+            .submit_control(&ControlCommand::Secrets { secret_command: Box::new(secret_command), draft })
+            .await
+            .unwrap();
     };
     let token = async || {
         let page = client.as_user("alice").get(&format!("{RECORDS}?limit=1")).await.json();

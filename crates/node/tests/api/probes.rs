@@ -102,7 +102,7 @@ async fn all_probes_pass_twice_without_raising_alerts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_setup_skips_taken_login_and_starts_probes() {
+async fn concurrent_probe_setup_succeeds_when_customer_has_the_same_login() {
     let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
     let customer = eu.add_user("probe-agent", "acme", Grant::unrestricted(Role::Reader)).await;
     let (first, second) = tokio::join!(set_up(&eu), set_up(&us));
@@ -142,7 +142,7 @@ async fn probe_fails_without_safeguard_and_passes_after_repair() {
 
 // Invariant (access): A probe fails without its guard.
 #[tokio::test(start_paused = true)]
-async fn probe_detects_defective_guard_and_stores_failure() {
+async fn probe_detects_broken_access_check_and_stores_failure() {
     for (defect, probe) in [
         (replica::defects::ADDRESS_IGNORED, "other-address"),
         (replica::defects::TENANT_IGNORED, "other-tenant"),
@@ -156,14 +156,14 @@ async fn probe_detects_defective_guard_and_stores_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recording_probe_needs_audited_listen_and_root_key() {
+async fn recording_probe_fails_without_audited_playback_or_root_key() {
     let client = start(PlantedDefect::from(recordings::defects::LISTEN_UNRECORDED)).await;
     let result = run_probes(&client, &["tom-2.5"]).await.remove(0);
     assert_eq!(result.state, CheckState::Failed, "{}", result.detail);
     assert!(result.detail.contains("action=recording.listen&actor={login:service}"), "{}", result.detail);
 
-    let topic = ::recordings::Recordings::new(Arc::clone(&client.node), None, false);
-    let keyless = Prober::new(Arc::clone(&client.node), Arc::new(topic));
+    let keyless_recordings = ::recordings::Recordings::new(Arc::clone(&client.node), None, false);
+    let keyless = Prober::new(Arc::clone(&client.node), Arc::new(keyless_recordings));
     keyless.set_router_factory(|| Some(api::Router::new()));
     let finding = keyless.attempt(find_probe(&result.name).unwrap()).await.unwrap();
     assert_eq!(finding.state, CheckState::Failed);
@@ -186,7 +186,7 @@ async fn probes_avoid_lockout_and_skip_locked_accounts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn probe_tenant_is_isolated_from_tenants_and_platform() {
+async fn probe_tenant_is_isolated_from_customers_and_platform() {
     let client = start(PlantedDefect::NONE).await;
     for login in ["probe-admin", "probe-agent"] {
         assert_refused(&client.as_user(login).get("/v1/tenants/acme/tables").await, 404, "no such tenant");
@@ -205,7 +205,7 @@ async fn probe_tenant_is_isolated_from_tenants_and_platform() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stray_probe_account_is_disabled() {
+async fn unexpected_account_in_probe_tenant_is_disabled() {
     let client = start(PlantedDefect::NONE).await;
     client.add_user("probe-stray", "holdfast-probes", Grant::unrestricted(Role::Reader)).await;
     assert_pass(&client, &["other-tenant"]).await;
@@ -230,7 +230,7 @@ async fn month_old_probe_credentials_are_rotated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn setup_needs_approval_and_explains_invalid_requests() {
+async fn probe_setup_needs_approval_and_explains_invalid_requests() {
     let carol = Client::start("carol").await;
     assert_refused(&carol.post(PROBES, json!({})).await, 409, "holdfast controls setup");
     assert_refused(&carol.post(PROBES, json!({"names": ["nothing"]})).await, 422, "no probe or measure");
@@ -246,7 +246,7 @@ async fn setup_needs_approval_and_explains_invalid_requests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_planted_defect_fails_its_measures() {
+async fn each_planted_defect_makes_its_compliance_measures_fail() {
     let table: toml::Table = include_str!("../../../../cluster/controls/sample/breaks.toml").parse().unwrap();
     for row in table["planted"].as_array().unwrap() {
         let [defect, check, measures] = ["by", "check", "measures"].map(|key| row[key].as_str().unwrap());
@@ -275,20 +275,20 @@ async fn each_planted_defect_fails_its_measures() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn probes_pass_after_duplicate_renewal_of_requests() {
+async fn probes_pass_despite_duplicate_access_renewal_requests() {
     use identity::access::WorkflowAction;
     use machine::control::access::AccessCommand;
     let client = start(PlantedDefect::NONE).await;
     for grant in client.node.control().access.grants.values() {
         let tenant = grant.tenant;
         let request = Some(grant.request.clone());
-        let by = grant.user;
-        let order = AccessCommand {
+        let actor = grant.user;
+        let access_command = AccessCommand {
             tenant,
             id: None,
             request,
             act: WorkflowAction::Request,
-            actor: by,
+            actor,
             is_manager: false,
             reviewed_hash: None,
             reason: None,
@@ -296,7 +296,7 @@ async fn probes_pass_after_duplicate_renewal_of_requests() {
         client
             .node
             .propose_control(&ControlCommand::Access {
-                access_command: order,
+                access_command,
                 draft: AuditDraft::new(audit::Action::AccessRequest),
             })
             .await

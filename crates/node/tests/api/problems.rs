@@ -31,7 +31,7 @@ async fn login_returns_working_token() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unknown_paths_and_methods_return_problems() {
+async fn unknown_paths_and_methods_return_problem_json() {
     let client = Client::start("carol").await;
     for path in ["/v1", "/v1/nothing", "/v1/tenants/", "/v1/tenants/acme/tables/calls/records/"] {
         assert_eq!(client.get(path).await.problem_type(), "not-found", "{path}");
@@ -100,7 +100,7 @@ async fn request_metric_uses_route_templates() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusal_names_role_but_reveals_no_account() {
+async fn forbidden_response_states_required_role_without_revealing_accounts() {
     let bob = Client::start("bob").await;
     let detail = |response: TestResponse| response.json()["detail"].as_str().unwrap().to_owned();
     assert!(detail(bob.get("/v1/incidents").await).ends_with("it needs the role `soc` in the tenant `platform`"));
@@ -116,7 +116,7 @@ async fn refusal_names_role_but_reveals_no_account() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unreviewed_log_without_policy_is_due_now() {
+async fn first_log_review_is_due_immediately_without_access_policy() {
     let carol = Client::start("carol").await;
     let review = carol.get("/v1/access/logs/failed-logins").await.json();
     assert!((START_MS..=carol.node.now_ms()).contains(&review["due_ms"].as_u64().unwrap()), "{review}");

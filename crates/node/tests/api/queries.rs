@@ -326,7 +326,7 @@ async fn oversized_sort_is_refused_with_index_advice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn folded_index_lists_duplicates_and_enforces_uniqueness() {
+async fn case_folded_index_finds_duplicates_and_enforces_uniqueness() {
     let (alice, _) = start_with_people().await;
     for (key, name) in [("a", "Änne"), ("b", "ANNE")] {
         assert_eq!(put_person(&alice, key, &json!({"name": name})).await.status, 200);
@@ -350,7 +350,7 @@ async fn folded_index_lists_duplicates_and_enforces_uniqueness() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lookup_keeps_key_order_and_omits_hidden_records() {
+async fn batch_lookup_keeps_key_order_and_omits_hidden_records() {
     let (alice, mia) = start_with_people().await;
     for (key, fields) in [("a", json!({"at": 1, "secret": 1})), ("b", json!({"secret": 2})), ("c", json!({"at": 3}))] {
         assert_eq!(put_person(&alice, key, &fields).await.status, 200);

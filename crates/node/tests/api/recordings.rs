@@ -39,7 +39,7 @@ async fn play(client: &Client, url: &str, range: &str) -> TestResponse {
 }
 
 #[tokio::test(start_paused = true)]
-async fn versions_support_paging_ranges_and_legal_holds() {
+async fn recording_versions_support_pagination_byte_ranges_and_legal_holds() {
     let alice = Client::start("alice").await;
     create_bucket(&alice).await;
     let first = upload(&alice, "a:1", "audio/wav", &sample_audio()).await;
@@ -71,7 +71,7 @@ async fn versions_support_paging_ranges_and_legal_holds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn upload_rejects_range_precondition_and_empty_body() {
+async fn recording_upload_rejects_content_range_precondition_and_empty_body() {
     let alice = Client::start("alice").await;
     create_bucket(&alice).await;
     let first = upload(&alice, NAME, "audio/wav", b"sound").await;
@@ -86,7 +86,7 @@ async fn upload_rejects_range_precondition_and_empty_body() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn link_serves_ranges_per_session_without_active_content() {
+async fn playback_link_is_session_bound_and_never_serves_active_content() {
     let alice = Client::start("alice").await;
     create_bucket(&alice).await;
     upload(&alice, NAME, "Audio/WAV; rate=8000", &sample_audio()).await;
@@ -119,7 +119,7 @@ async fn link_serves_ranges_per_session_without_active_content() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn listens_cover_all_regions_and_name_unreachable_ones() {
+async fn playback_history_includes_all_regions_and_identifies_unreachable_ones() {
     let network = MemoryNetwork::new(7);
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
     create_bucket(&eu).await;
@@ -165,7 +165,7 @@ async fn listens_cover_all_regions_and_name_unreachable_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn listens_to_purged_versions_stay_findable_per_bucket() {
+async fn playback_history_survives_purge_of_recording_and_bucket() {
     let alice = Client::start("alice").await;
     create_bucket(&alice).await;
     expect_ok(&alice.post("/v1/tenants/acme/buckets", json!({"name": "sound2"})).await);
@@ -189,7 +189,7 @@ async fn listens_to_purged_versions_stay_findable_per_bucket() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bucket_feed_lists_changes_without_erased_names() {
+async fn bucket_change_feed_omits_names_of_erased_recordings() {
     const DOTTED: &str = "/v1/tenants/acme/buckets/calls.eu";
     let alice = Client::start("alice").await;
     expect_ok(&alice.post("/v1/tenants/acme/buckets", json!({"name": "calls.eu", "object_lock": true})).await);

@@ -89,7 +89,7 @@ async fn write_honours_session_durability_and_idempotency_headers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_region_distinguishes_retry_from_key_reuse() {
+async fn other_region_distinguishes_retry_from_idempotency_key_reuse() {
     let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
     let key = [("idempotency-key", "once"), ("holdfast-durability", "remote:1")];
     assert_eq!(eu.put_record(RECORD, &key).await.status, 201);
@@ -104,7 +104,7 @@ async fn other_region_distinguishes_retry_from_key_reuse() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fingerprint_distinguishes_retry_from_key_reuse() {
+async fn idempotency_key_is_rejected_for_any_different_request() {
     let client = Client::start("alice").await;
     let requests = [
         ("PUT", RECORD, "\"x\"", put_body(json!({"a": 1}))),
@@ -129,7 +129,7 @@ async fn fingerprint_distinguishes_retry_from_key_reuse() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn invalid_headers_and_parameters_are_named() {
+async fn validation_error_identifies_invalid_header_or_parameter() {
     let client = Client::start("alice").await;
     let invalid = [
         ("holdfast-durability", "soon"),
@@ -159,7 +159,7 @@ async fn invalid_headers_and_parameters_are_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn get_decodes_key_and_selects_fields() {
+async fn record_read_percent_decodes_key_and_selects_fields() {
     let client = Client::start("alice").await;
     let path = "/v1/tenants/acme/tables/calls/records/a%2Fb%20%C3%A4";
     assert_eq!(client.send_json("PUT", path, &[], put_body(json!({"a": 1, "b": "x"}))).await.status, 201);
@@ -203,7 +203,7 @@ async fn transaction_results_follow_operation_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn invalid_transaction_names_failing_operation() {
+async fn invalid_transaction_error_identifies_the_failing_operation() {
     let client = Client::start("alice").await;
     let delete = json!({"op": "delete", "table": "calls", "key": "c"});
     let invalid = [
@@ -226,7 +226,7 @@ async fn invalid_transaction_names_failing_operation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn feed_supports_polling_and_server_sent_events() {
+async fn change_feed_supports_polling_and_server_sent_events() {
     let client = Client::start("alice").await;
     let changes = "/v1/tenants/acme/tables/calls/changes";
     let initial = client.get(changes).await;
@@ -255,7 +255,7 @@ async fn feed_supports_polling_and_server_sent_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replay_in_other_region_keeps_result_order() {
+async fn transaction_retried_in_other_region_returns_results_in_same_order() {
     let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
     let check = json!({"op": "check", "table": "calls", "key": "none", "if_none_match": "*"});
     let body = json!({"operations": [check, {"op": "put", "table": "calls", "key": "k", "fields": {"a": 1}}]});
@@ -268,7 +268,7 @@ async fn replay_in_other_region_keeps_result_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn integer_is_refused_only_if_it_would_round() {
+async fn large_integer_is_refused_only_if_storing_would_round_it() {
     let alice = Client::start("alice").await;
     let table = "/v1/tenants/acme/tables/numbers";
     let fields = ["float", "decimal", "int", "list"].map(|kind| json!({"name": kind, "kind": kind}));

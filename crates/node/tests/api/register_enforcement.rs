@@ -38,7 +38,7 @@ async fn assert_enforced(alice: &Client, records: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cut_off_region_enforces_register_and_refuses_changes() {
+async fn isolated_region_enforces_restrictions_and_refuses_to_lift_them() {
     let network = MemoryNetwork::new(7);
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
     set_up_protections(&eu, "eu, us").await;
@@ -79,7 +79,7 @@ async fn legal_hold_blocks_subject_erasure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn feed_omits_unagreed_fields_and_restricted_records() {
+async fn change_feed_omits_fields_outside_agreement_and_restricted_records() {
     let alice = Client::start("alice").await;
     let changes = format!("{CALLS}/changes?wait=0");
     let token = alice.get(&changes).await.header("holdfast-session").to_owned();

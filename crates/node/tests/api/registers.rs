@@ -31,7 +31,7 @@ fn entry_ids(response: &TestResponse) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn owners_attest_users_acknowledge_and_admins_write() {
+async fn register_lets_admins_write_owners_attest_and_users_acknowledge() {
     let alice = Client::start("alice").await;
     let policy = json!({"fields": {"Subject": "Workplace", "required": "TRUE"}});
     assert_refused(&put_entry(&alice.as_user("bob"), "policy/desk", policy.clone()).await, 403, "forbidden");
@@ -62,7 +62,7 @@ async fn owners_attest_users_acknowledge_and_admins_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn enforced_entries_are_validated_and_normalised() {
+async fn register_entries_are_validated_and_normalised() {
     let alice = Client::start("alice").await;
     let agreement = |limits: &str| {
         let fields = json!({"purposes": "support;billing", "categories": "Traffic, payment", "regions": "EU",
@@ -96,7 +96,7 @@ async fn enforced_entries_are_validated_and_normalised() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn import_is_all_or_nothing() {
+async fn register_csv_import_is_atomic() {
     let alice = Client::start("alice").await;
     let refused = import(&alice, "device", "ID;User\na;bob\nb;carol\na;alice\n").await;
     assert_refused(&refused, 422, "also on line 2");
@@ -121,7 +121,7 @@ async fn import_is_all_or_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn import_reports_guessed_encoding() {
+async fn register_import_says_when_text_encoding_was_guessed() {
     let alice = Client::start("alice").await;
     for (file, is_guessed) in [(&b"id,title\na,B\xfcro\n"[..], true), ("id,title\na,Büro\n".as_bytes(), false)] {
         let response = alice.send("POST", "/v1/registers/device", &[("content-type", "text/csv")], file).await;
@@ -154,7 +154,7 @@ async fn reimport_never_extends_vulnerability_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_published_entries_and_enquiries_cross_tenants() {
+async fn only_published_register_entries_and_enquiries_are_visible_across_tenants() {
     let carol = Client::start("carol").await;
     let alice = carol.as_user("alice");
     for (id, role) in [("hoster", "sub-processor"), ("lawyer", "recipient")] {

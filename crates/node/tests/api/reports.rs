@@ -58,7 +58,7 @@ async fn countersign_until_idle(eu: &Client, us: &Client) {
 
 // Invariant (tenants): A tenant's documents name no other tenant.
 #[tokio::test(start_paused = true)]
-async fn tenant_documents_name_no_other_tenant() {
+async fn tenant_compliance_documents_mention_no_other_tenant() {
     let alice = Client::start("alice").await;
     let carol = alice.as_user("carol");
     assert_eq!(carol.post("/v1/tenants", json!({"name": "globex", "continuity_class": 3})).await.status, 201);
@@ -81,7 +81,7 @@ async fn tenant_documents_name_no_other_tenant() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trestle_accepts_oscal_and_rejects_planted_fault() {
+async fn trestle_validator_accepts_oscal_export_and_rejects_corrupted_one() {
     let carol = Client::start("carol").await;
     let folder = tempfile::tempdir().unwrap();
     let trestle = |arguments: &[&str]| {
@@ -109,7 +109,7 @@ async fn trestle_accepts_oscal_and_rejects_planted_fault() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn evidence_is_countersigned_only_by_reachable_region() {
+async fn evidence_bundle_is_countersigned_only_by_reachable_region() {
     let network = MemoryNetwork::new(7);
     let ([eu, us], keys) = start_two_regions(&network).await;
     let bundle = export(&eu, "evidence").await.bytes;
@@ -121,15 +121,15 @@ async fn evidence_is_countersigned_only_by_reachable_region() {
     assert_eq!(verdict.countersignatures.into_keys().collect::<Vec<_>>(), ["holdfast/test/us"]);
     assert_eq!(verdict.entry.unwrap().user.as_deref(), Some("carol"));
     network.partition(&[eu.node.local.id], &[us.node.local.id]);
-    let faults = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
-    assert_eq!(faults, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
+    let errors = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
+    assert_eq!(errors, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
     network.heal_all();
     let finding = wait_until(async || run_round(&eu.node, 0).await).await;
     assert_eq!(finding, Ok("its audit logs are countersigned by us".to_owned()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn countersigning_stops_when_idle_and_resumes() {
+async fn audit_log_countersigning_stops_when_idle_and_resumes_after_writes() {
     let ([eu, us], _) = start_two_regions(&MemoryNetwork::new(7)).await;
     countersign_until_idle(&eu, &us).await;
     export(&eu, "key").await;
@@ -140,7 +140,7 @@ async fn countersigning_stops_when_idle_and_resumes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn forked_log_is_refused_until_new_incarnation() {
+async fn forked_audit_log_is_not_countersigned_until_new_incarnation() {
     let ([eu, us], keys) = start_two_regions(&MemoryNetwork::new(7)).await;
     export(&eu, "evidence").await;
     // The witness now remembers another log of that size, as if the region had rewritten its own.
@@ -148,8 +148,8 @@ async fn forked_log_is_refused_until_new_incarnation() {
     signed["root"] = json!(audit::merkle::leaf_hash(b"another history"));
     let draft = || AuditDraft::new(audit::Action::AuditCountersign);
     us.node.store_json(COUNTERSIGNATURES, "eu-0/us".into(), WriteCondition::Always, &signed, draft()).await.unwrap();
-    let faults = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
-    assert_eq!(faults, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
+    let errors = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
+    assert_eq!(errors, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
     assert!(wait_until(async || run_round(&eu.node, 0).await).await.unwrap_err().starts_with("us refuses log 0: fork"));
     let alerts = us.get("/v1/audit/entries?action=audit.verify").await.json();
     assert_eq!(alerts["entries"].as_array().unwrap().len(), 1, "{alerts}");

@@ -83,7 +83,7 @@ async fn restricted_record_outlasts_table_retention() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restriction_blocks_table_drop_and_unrelated_swap() {
+async fn restricted_record_prevents_dropping_table_or_swapping_with_unrelated_table() {
     let alice = Client::start("alice").await;
     open_subject_request(&alice).await;
     take_step(&alice, "restrict").await;
@@ -103,7 +103,7 @@ async fn restriction_blocks_table_drop_and_unrelated_swap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restriction_keeps_dropped_table_restorable() {
+async fn restricted_record_keeps_dropped_table_restorable() {
     let alice = Client::start("alice").await;
     open_subject_request(&alice).await;
     send_ok(&alice, &format!("DELETE {CALLS}"), Null).await;
@@ -116,7 +116,7 @@ async fn restriction_keeps_dropped_table_restorable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn feed_reports_restriction_changes_once_on_request() {
+async fn change_feed_delivers_each_restriction_change_once_if_requested() {
     let alice = Client::start("alice").await;
     open_subject_request(&alice).await;
     let limited = alice.add_user("lim", "acme", alice.limited_grant(identity::Role::Reader, &[("calls", "a")])).await;
@@ -143,7 +143,7 @@ async fn feed_reports_restriction_changes_once_on_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restriction_response_names_unconfirmed_regions() {
+async fn restricting_records_returns_regions_that_have_not_confirmed() {
     let network = transport::MemoryNetwork::new(7);
     let [eu, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
     open_subject_request(&eu).await;

@@ -18,7 +18,7 @@ async fn set_roles(globex: &Globex, group: &str, role: Value) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn widening_group_does_not_widen_existing_grants() {
+async fn widening_access_group_does_not_widen_existing_grants() {
     let globex = Globex::start().await;
     let session = globex.client.as_user("otto").bearer.unwrap();
     set_roles(&globex, "calls", json!({"role": "agent"})).await;
@@ -37,7 +37,7 @@ async fn widening_group_does_not_widen_existing_grants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn narrowing_group_removes_rights_immediately() {
+async fn narrowing_access_group_removes_rights_immediately() {
     let globex = Globex::start().await;
     let session = globex.client.as_user("mia").bearer.unwrap();
     set_roles(&globex, "payroll", json!({"role": "reader", "tables": ["payroll:name"]})).await;
@@ -56,7 +56,7 @@ async fn narrowing_group_removes_rights_immediately() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn removing_group_revokes_grants_permanently() {
+async fn removing_access_group_revokes_its_grants_permanently() {
     let globex = Globex::start().await;
     let group = globex.policy().await["groups"]["payroll"].clone();
     globex.edit_policy(|policy| drop(policy["groups"].as_object_mut().unwrap().remove("payroll"))).await;
@@ -88,7 +88,7 @@ async fn granted_roles_follow_names_of_swapped_tables() {
 
 // Invariant (access): Separation of duties holds for requests, custom roles, direct roles and service accounts.
 #[tokio::test(start_paused = true)]
-async fn separation_of_duties_holds_on_every_path() {
+async fn separation_of_duties_is_enforced_however_roles_are_assigned() {
     let globex = Globex::start().await;
     let conflicting_grants = json!([{"role": "agent", "tables": {"calls": null}}, {"role": "auditor"}]);
     let mut policy = globex.policy().await;
@@ -120,7 +120,7 @@ async fn new_separation_of_duties_withholds_later_role() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn direct_roles_need_policy_attestations() {
+async fn directly_assigned_roles_need_attestations_required_by_policy() {
     let globex = Globex::start().await;
     globex.send_ok("ada", "PATCH /v1/users/pat", json!({"grants": [{"role": "reader"}]})).await;
     assert_eq!(globex.read_record("pat", "payroll").await, Some(payroll_fields()));
@@ -153,7 +153,7 @@ async fn tenant_wide_roles_cannot_be_limited_to_tables() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reapplied_policy_grants_same_fields_after_renames() {
+async fn reapplied_access_policy_covers_same_fields_after_renaming() {
     let globex = Globex::start().await;
     let rename = "PATCH /v1/tenants/globex/tables/payroll";
     let outdated = globex.policy().await;
@@ -170,7 +170,7 @@ async fn reapplied_policy_grants_same_fields_after_renames() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn orphaned_secret_works_but_cannot_renew_itself() {
+async fn service_account_whose_owner_left_works_but_cannot_rotate_secret() {
     let globex = Globex::start().await;
     assert_eq!(globex.service_account("billing").await["needs_new_secret"], false);
     globex.send_ok("ada", "PATCH /v1/users/sam", json!({"left": true})).await;
@@ -213,7 +213,7 @@ async fn auditor_sees_review_deadline_of_service_account() {
 
 // Invariant (access): The platform's acts on a tenant are in that tenant's log.
 #[tokio::test(start_paused = true)]
-async fn platform_actions_appear_in_tenant_log() {
+async fn platform_actions_appear_in_tenant_audit_log() {
     let globex = Globex::start().await;
     for (request, body) in [
         ("POST /v1/programs", new_service_account("export", json!([{"role": "reader", "tables": {"payroll": null}}]))),
@@ -241,7 +241,7 @@ async fn platform_actions_appear_in_tenant_log() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn owner_lists_members_and_member_sees_custom_role() {
+async fn group_owner_sees_members_and_member_sees_custom_role() {
     let globex = Globex::start().await;
     globex.grant("otto", "clerks").await;
     let list = globex.send_ok("olga", "GET /v1/access/requests?of=all", Null).await;

@@ -8,7 +8,7 @@ use serde_json::json;
 const PATH: &str = "/v1/s3-credentials";
 
 #[tokio::test(start_paused = true)]
-async fn access_key_acts_as_session_until_logout() {
+async fn s3_access_key_acts_as_session_until_logout() {
     let alice = Client::start("alice").await;
     let mut recorder = alice.clone();
     let account = json!({"name": "acme-recorder", "tenant": "acme", "grants": [{"role": "custodian"}]});
@@ -25,19 +25,19 @@ async fn access_key_acts_as_session_until_logout() {
         assert_eq!(as_token.problem_type(), "session-invalid");
 
         let caller = Caller { access_key: Some(id), ..Caller::new(client.address, None) };
-        let principal = node.authenticate(caller.clone()).await.unwrap();
+        let requester = node.authenticate(caller.clone()).await.unwrap();
         assert_eq!(
-            (principal.session.account().login.as_str(), principal.session.expires_ms()),
+            (requester.session.account().login.as_str(), requester.session.expires_ms()),
             (login, credentials.expires_ms)
         );
-        assert!(client.topics.accounts.s3_credentials(&principal).await.is_err(), "a key does not lead to its secret");
+        assert!(client.topics.accounts.s3_credentials(&requester).await.is_err(), "a key does not lead to its secret");
         assert_eq!(client.send("DELETE", "/v1/sessions/current", &[], "").await.status, 204);
         assert!(node.verify_session(&caller).await.is_err(), "{login}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn session_without_mfa_gets_tickets_but_no_credentials() {
+async fn session_without_mfa_gets_playback_tickets_but_no_s3_credentials() {
     let mut bob = Client::start("bob").await;
     let node = bob.node.clone();
     let id = model::SessionId::new([1; 16]);

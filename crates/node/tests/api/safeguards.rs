@@ -23,7 +23,7 @@ async fn start_with_grants_safeguard() -> Globex {
 }
 
 #[tokio::test(start_paused = true)]
-async fn admin_role_ends_with_grant_and_is_recoverable() {
+async fn admin_role_ends_when_grant_is_revoked_and_is_recoverable() {
     let globex = start_with_grants_safeguard().await;
     let appoint =
         |actor| globex.send(actor, "POST /v1/users", new_user("nia", "globex", json!([{"role": "tenant-admin"}])));
@@ -77,7 +77,7 @@ async fn owner_requests_but_cannot_approve_service_account_grant() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn grants_safeguard_limits_accounts_passwords_and_self_review() {
+async fn grants_safeguard_forbids_duplicate_accounts_old_passwords_and_self_review() {
     let globex = start_with_grants_safeguard().await;
     globex.send_ok("ada", "POST /v1/users", new_user("nia", "globex", json!([]))).await;
     let mut duplicate = new_user("nia2", "globex", json!([]));
@@ -114,7 +114,7 @@ async fn sessions_stay_revoked_after_tenant_restore() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn budgets_mask_lists_and_block_reads_until_refilled() {
+async fn read_budget_safeguard_masks_card_numbers_and_refuses_excess_reads() {
     let alice = start_with_recipients().await;
     enable_safeguard(&alice, "budgets").await;
     put_attested_entry(&alice, "acme", ("budget", "alice"), "records=3").await;
@@ -160,7 +160,7 @@ async fn agreed_retention_purges_all_but_exempt_tables() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn later_recording_plays_after_first_one_expires() {
+async fn later_recording_stays_playable_after_first_recording_expires() {
     let alice = start_with_recipients().await;
     let bucket = "/v1/tenants/acme/buckets/sound";
     expect_ok(&alice.post("/v1/tenants/acme/buckets", json!({"name": "sound"})).await);
@@ -178,7 +178,7 @@ async fn later_recording_plays_after_first_one_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn empty_tenant_affects_no_measure() {
+async fn empty_tenant_affects_no_compliance_measure() {
     let carol = Client::start("carol").await;
     expect_ok(&carol.send("POST", "/v1/controls/setup", &[], "").await);
     expect_ok(&carol.post("/v1/tenants", json!({"name": "third", "continuity_class": 3})).await);

@@ -274,23 +274,23 @@ fn assert_finds_leaks(scope: StrictScope, defect: PlantedDefect, starts: &[(&str
 
 // Invariant (access): In a strict tenant that is set up, no single account reaches a value without a second person.
 #[test]
-fn no_single_account_reaches_strict_tenant_values() {
+fn no_account_alone_can_gain_data_access_in_strict_tenant() {
     assert_no_leak(StrictScope::Tenant, &START_ACCOUNTS);
 }
 
 #[test]
-fn no_single_account_reaches_strict_cluster_values() {
+fn no_account_alone_can_gain_data_access_in_strict_cluster() {
     assert_no_leak(StrictScope::Cluster, &START_ACCOUNTS);
 }
 
 // Invariant (access): Managing a strict tenant's accounts gives the platform no values.
 #[test]
-fn account_delegation_gives_platform_no_values() {
+fn delegating_account_management_gives_platform_no_data_access() {
     assert_no_leak(StrictScope::Delegated, &[("carol", 400)]);
 }
 
 #[test]
-fn search_finds_every_known_leak_without_strict_mode() {
+fn leak_search_finds_every_known_leak_without_strict_mode() {
     let expected = [
         LeakPath::ServiceAccount,
         LeakPath::Secret,
@@ -304,7 +304,7 @@ fn search_finds_every_known_leak_without_strict_mode() {
 }
 
 #[test]
-fn search_finds_planted_unapproved_reset() {
+fn leak_search_finds_planted_unapproved_credential_reset() {
     assert_finds_leaks(
         StrictScope::Tenant,
         PlantedDefect::from(iam::defects::RESET_UNREVIEWED),
@@ -314,7 +314,7 @@ fn search_finds_planted_unapproved_reset() {
 }
 
 #[test]
-fn every_mutating_route_is_searched_or_excepted() {
+fn leak_search_covers_or_exempts_every_mutating_route() {
     let mut mutating = BTreeSet::new();
     for (path, item) in OPENAPI["paths"].as_object().unwrap() {
         let methods = item.as_object().unwrap().keys().filter(|method| *method != "get");

@@ -50,7 +50,7 @@ fn audited_resources(client: &Client, action: &str) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn visits_are_checked_once_against_historical_grants() {
+async fn site_visits_are_checked_once_against_grants_of_that_time() {
     let carol = Client::start("carol").await;
     let ann = carol.add_user("ann", "platform", Grant::unrestricted(Role::Auditor)).await;
     let group = json!({"owner": "carol", "roles": [], "emergency_hours": 4});
@@ -108,7 +108,7 @@ async fn visits_are_checked_once_against_historical_grants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn future_dated_visit_counts_once_at_arrival() {
+async fn future_dated_site_visit_is_counted_once_at_receipt_time() {
     let carol = Client::start("carol").await;
     put_entry(&carol, "site", "fra1", &[("type", "server")]).await;
     let before_ms = next_time(&carol).await;
@@ -138,7 +138,7 @@ async fn site_entries_are_validated_and_hidden_from_tenants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_and_transient_excess_are_reported_once() {
+async fn silent_badge_reader_and_sensor_spike_are_audited_once() {
     let carol = Client::start("carol").await;
     put_entry(&carol, "site", "fra1", &[("type", "server"), ("reader_silence", "10s")]).await;
     put_entry(&carol, "sensor", "t1", &[("site", "fra1"), ("quantity", "temperature"), ("max", "27")]).await;

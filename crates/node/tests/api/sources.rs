@@ -21,7 +21,7 @@ async fn wait_for_degradations(client: &Client) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn missing_fields_mark_rules_inactive_and_are_audited() {
+async fn fields_missing_from_event_source_mark_rules_inactive_and_are_audited() {
     let carol = Client::start("carol").await;
     let inactive_rules = async || carol.get(SOURCES).await.json()["unfed"].clone();
     let all_missing =
@@ -40,7 +40,7 @@ async fn missing_fields_mark_rules_inactive_and_are_audited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn source_report_flags_parse_rate_drop_per_tenant() {
+async fn event_source_report_shows_falling_parse_rate_per_tenant() {
     let carol = Client::start("carol").await;
     let sven = carol.add_user("sven", "acme", Grant::unrestricted(Role::Soc)).await;
     send_events(&carol, "pbx", 100, json!({"class_uid": 3002, "activity_id": 1})).await;
@@ -59,7 +59,7 @@ async fn source_report_flags_parse_rate_drop_per_tenant() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn host_that_goes_silent_is_audited() {
+async fn host_that_stops_sending_events_is_audited() {
     let carol = Client::start("carol").await;
     for minute in 0..27 {
         for host in if minute < 17 { &["a", "b"][..] } else { &["a"] } {

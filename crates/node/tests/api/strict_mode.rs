@@ -62,7 +62,7 @@ async fn get_proposal(globex: &Globex, id: u64) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bypasses_succeed_and_are_audited_without_strict_mode() {
+async fn access_workflow_bypasses_succeed_and_are_audited_without_strict_mode() {
     let globex = Globex::start().await;
     let mut count = globex.audit_events("action=access.bypass").await.len();
     globex.send_ok("ada", "POST /v1/users", new_user("ned", "globex", json!([]))).await;
@@ -79,7 +79,7 @@ async fn bypasses_succeed_and_are_audited_without_strict_mode() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bypasses_are_refused_or_need_approval() {
+async fn strict_mode_refuses_workflow_bypasses_or_requires_approval() {
     let globex = Globex::start_strict().await;
     for (login, request, body, _, refusal) in bypasses(&globex).await {
         assert_refused(&globex.send(login, request, body).await, 403, refusal);
@@ -110,7 +110,7 @@ async fn actions_that_grant_no_rights_need_no_approval() {
 
 // Invariant (access): An approval works once.
 #[tokio::test(start_paused = true)]
-async fn approved_request_succeeds_once() {
+async fn approved_proposal_lets_its_request_succeed_once() {
     let globex = Globex::start_strict().await;
     let reset = || json!({"password": INITIAL_PASSWORD});
     let id = globex.propose("ada", PATCH_MIA, reset()).await;
@@ -160,7 +160,7 @@ async fn approval_covers_one_action_of_one_author() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_another_tenant_approver_can_approve() {
+async fn proposal_needs_approver_of_same_tenant_other_than_author() {
     let globex = Globex::start_strict().await;
     let id = globex.propose("ada", ROTATE_SECRET, Null).await;
     for actor in ["ada", "ivy"] {
@@ -196,7 +196,7 @@ async fn service_account_owner_change_needs_approval() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn directory_needs_approval_to_relink_member() {
+async fn scim_needs_approval_to_change_sso_name_of_group_member() {
     let globex = Globex::start_strict().await;
     let replace = |path: &str, value: Value| json!({"Operations": [{"op": "replace", "path": path, "value": value}]});
     let patch = "PATCH /scim/v2/Users/mia";
@@ -209,7 +209,7 @@ async fn directory_needs_approval_to_relink_member() {
 
 // Invariant (sessions): A directory whose owner has left can disable accounts, and do nothing else.
 #[tokio::test(start_paused = true)]
-async fn orphaned_directory_can_only_disable_accounts() {
+async fn scim_client_whose_owner_left_can_only_disable_accounts() {
     let globex = Globex::start_strict().await;
     let scim = async |request: &str, body: Value| globex.send(&globex.directory_secret, request, body).await;
     let replace = |path: &str, value: Value| json!({"Operations": [{"op": "replace", "path": path, "value": value}]});
@@ -262,7 +262,7 @@ async fn orphaned_directory_can_only_disable_accounts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn directory_with_unattested_owner_can_still_disable() {
+async fn scim_client_with_unattested_owner_can_still_disable_accounts() {
     let globex = Globex::start_strict().await;
     globex.send_ok("hal", "PATCH /v1/access/people/ada", json!({"withdrawn": ["identity"]})).await;
     assert_refused(
@@ -292,7 +292,7 @@ async fn nobody_approves_one_access_request_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_approves_for_tenant_without_approvers() {
+async fn platform_approves_proposals_of_tenant_without_other_approvers() {
     let globex = Globex::start_strict().await;
     for login in ["hal", "olga", "carl"] {
         globex.send_ok("ada", &format!("PATCH /v1/users/{login}"), json!({"disabled": true})).await;
@@ -307,7 +307,7 @@ async fn platform_approves_for_tenant_without_approvers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_creates_only_first_tenant_admin() {
+async fn platform_may_create_only_first_admin_of_strict_tenant() {
     let globex = Globex::start().await;
     globex.send_ok("carol", "POST /v1/tenants", json!({"name": "initech"})).await;
     globex.send_ok("carol", "PATCH /v1/tenants/initech/strict", json!({"enabled": true})).await;
@@ -358,7 +358,7 @@ async fn disabling_strict_mode_needs_two_tenant_members() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reading_records_requires_second_factor() {
+async fn strict_mode_requires_second_factor_to_read_records() {
     let globex = Globex::start().await;
     let login = json!({"login": "otto", "password": PASSWORD});
     let session = expect_ok(&globex.client.anonymous().post("/v1/sessions", login).await);
@@ -376,7 +376,7 @@ async fn reading_records_requires_second_factor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn strict_cluster_binds_all_tenants_and_first_admin() {
+async fn cluster_wide_strict_mode_applies_to_all_tenants_and_first_admin() {
     let globex = Globex::start().await;
     globex.send_ok("carol", "PATCH /v1/tenants/platform/strict", json!({"enabled": true})).await;
     let create = globex.send("carol", "POST /v1/tenants", json!({"name": "initech"})).await;
@@ -386,7 +386,7 @@ async fn strict_cluster_binds_all_tenants_and_first_admin() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn enabling_strict_mode_withholds_announced_roles() {
+async fn enabling_strict_mode_withholds_the_roles_listed_in_its_preview() {
     let globex = Globex::start().await;
     globex.send_ok("ada", "PATCH /v1/users/pat", json!({"grants": [{"role": "reader"}]})).await;
     globex.send_ok("ada", "PATCH /v1/programs/billing", json!({"networks": []})).await;
@@ -411,7 +411,7 @@ async fn enabling_strict_mode_withholds_announced_roles() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn secret_stops_working_when_owner_leaves() {
+async fn strict_mode_disables_service_account_secret_when_owner_leaves() {
     let globex = Globex::start_strict().await;
     globex.send_ok("ada", "PATCH /v1/users/sam", json!({"left": true})).await;
     assert_eq!(globex.send(&globex.billing_secret, "GET /v1/me", Null).await.status, 401);
@@ -423,7 +423,7 @@ async fn secret_stops_working_when_owner_leaves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reenabling_owner_does_not_revive_secret() {
+async fn reenabling_owner_does_not_restore_service_account_secret() {
     let globex = Globex::start_strict().await;
     for disabled in [true, false] {
         globex.send_ok("ada", "PATCH /v1/users/sam", json!({"disabled": disabled})).await;

@@ -22,7 +22,7 @@ fn step(name: &str) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn export_needs_right_to_read_all_fields() {
+async fn data_subject_export_needs_right_to_read_all_fields() {
     let globex = start_with_request().await;
     assert_eq!(
         globex.send_ok("mia", TAKE_STEP, step("export")).await["exported"]["payroll"][0]["fields"],
@@ -37,7 +37,7 @@ async fn export_needs_right_to_read_all_fields() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restriction_blocks_reads_and_writes_until_lifted() {
+async fn restricted_record_rejects_reads_and_writes_until_restriction_is_lifted() {
     let globex = start_with_request().await;
     assert_eq!(globex.send("mia", TAKE_STEP, step("restrict")).await.status, 403);
     assert_eq!(globex.send_ok("ada", TAKE_STEP, step("restrict")).await["restricted"], 1);
@@ -55,7 +55,7 @@ async fn restriction_blocks_reads_and_writes_until_lifted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn record_stays_restricted_until_all_requests_lift() {
+async fn record_stays_restricted_until_every_subject_request_lifts_its_restriction() {
     let globex = start_with_request().await;
     let second = "POST /v1/subject-requests/t-2";
     globex
@@ -72,7 +72,7 @@ async fn record_stays_restricted_until_all_requests_lift() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn erasure_removes_only_listed_records() {
+async fn data_subject_erasure_removes_only_listed_records() {
     let globex = start_with_request().await;
     let erased = globex.send_ok("ada", TAKE_STEP, step("erase")).await;
     assert_eq!(erased["steps"], json!(["mia found 1 records", "ada began erasure 1 of 1 records"]));
@@ -84,14 +84,14 @@ async fn erasure_removes_only_listed_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn export_without_records_is_refused() {
+async fn data_subject_export_without_records_is_refused() {
     let globex = Globex::start().await;
     globex.send_ok("ada", "POST /v1/subject-requests", json!({"id": "t-1", "right": "access", "owner": "mia"})).await;
     assert_refused(&globex.send("mia", TAKE_STEP, step("export")).await, 409, "subjects find");
 }
 
 #[tokio::test(start_paused = true)]
-async fn overdue_request_fails_its_measure() {
+async fn overdue_data_subject_request_fails_compliance_check() {
     let globex = start_with_request().await;
     let state = async || {
         let controls = globex.send_ok("ada", "GET /v1/controls", Null).await;
@@ -107,7 +107,7 @@ async fn overdue_request_fails_its_measure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn open_request_lets_owner_page_without_recipient() {
+async fn owner_of_open_subject_request_may_paginate_without_recipient() {
     let globex = start_with_request().await;
     put_entry(&globex, "ada", "categories/payroll", json!({"*": "contact"})).await;
     globex.send_ok("ada", "PUT /v1/registers/agreement/dpa", agreement(&globex, DAY_MS)).await;
@@ -162,7 +162,7 @@ fn match_lines(request: &Value) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn matches_must_be_decided_before_erasure() {
+async fn subject_search_matches_must_be_decided_before_erasure() {
     let globex = start_with_calls().await;
     let result = globex.send_ok("mia", TAKE_STEP, find_step()).await;
     assert_eq!(
@@ -180,7 +180,7 @@ async fn matches_must_be_decided_before_erasure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn declared_identifiers_decide_matches_and_flag_reimport() {
+async fn declared_identifier_fields_decide_subject_matches_and_detect_reimport() {
     let globex = start_with_calls().await;
     put_entry(&globex, "ada", "identifiers/people", json!({"fields": "number"})).await;
     let result =
@@ -197,7 +197,7 @@ async fn declared_identifiers_decide_matches_and_flag_reimport() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn removing_match_removes_dependent_matches() {
+async fn removing_subject_search_match_removes_matches_that_reference_it() {
     let globex = start_with_calls().await;
     globex.send_ok("mia", TAKE_STEP, find_step()).await;
     let remaining = globex.send_ok("mia", TAKE_STEP, json!({"step": "remove", "records": {"people": ["c-9"]}})).await;
@@ -205,7 +205,7 @@ async fn removing_match_removes_dependent_matches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn search_covers_unreadable_tables_but_hides_keys() {
+async fn subject_search_includes_unreadable_tables_but_hides_their_keys() {
     let globex = start_with_calls().await;
     let result = globex.send_ok("ada", TAKE_STEP, find_step()).await;
     assert_eq!((match_lines(&result).len(), match_lines(&result)[0].as_str()), (4, "- email included"));
@@ -214,7 +214,7 @@ async fn search_covers_unreadable_tables_but_hides_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn match_in_hidden_field_reveals_no_key() {
+async fn subject_search_match_in_hidden_field_reveals_no_key() {
     for tables in [json!(["people:number", "talks"]), json!(["talks"])] {
         let globex = start_with_calls().await;
         let group = json!({"owner": "olga", "roles": [{"role": "reader", "tables": tables}]});
@@ -233,7 +233,7 @@ async fn match_in_hidden_field_reveals_no_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restriction_blocks_export_and_erasure_by_others() {
+async fn restriction_prevents_export_and_erasure_by_other_subject_requests() {
     let globex = start_with_request().await;
     let second = "POST /v1/subject-requests/t-2";
     globex.send_ok("ada", TAKE_STEP, step("restrict")).await;
@@ -247,7 +247,7 @@ async fn restriction_blocks_export_and_erasure_by_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn erasure_reports_keys_without_record() {
+async fn erasure_response_includes_keys_that_had_no_record() {
     let globex = Globex::start().await;
     let body = json!({"records": {"payroll": ["k", "typo"]}});
     assert_eq!(
@@ -261,7 +261,7 @@ async fn transact(globex: &Globex, operations: Value) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn search_rechecks_changes_and_follows_erased_keys() {
+async fn subject_search_rechecks_changed_records_and_remembers_erased_keys() {
     let globex = start_with_calls().await;
     let find = json!({"step": "find", "values": ["4711"]});
     put_entry(&globex, "ada", "identifiers/people", json!({"fields": "number"})).await;
@@ -290,7 +290,7 @@ async fn search_rechecks_changes_and_follows_erased_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn erasure_without_matches_says_so() {
+async fn subject_erasure_without_matches_records_that_nothing_matched() {
     let globex = start_with_calls().await;
     globex.send_ok("mia", TAKE_STEP, json!({"step": "find", "values": ["nobody@example.com"]})).await;
     assert!(
@@ -299,7 +299,7 @@ async fn erasure_without_matches_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn search_counts_only_own_alerts_and_incidents() {
+async fn subject_search_counts_alerts_and_incidents_of_own_tenant_only() {
     let globex = start_with_request().await;
     for (tenant, user) in [("globex", 1), ("globex", 2), ("acme", 1)] {
         crate::incidents::raise_alert_in(&globex.client.as_user("carol"), tenant, user, detection::Severity::High)
@@ -312,7 +312,7 @@ async fn search_counts_only_own_alerts_and_incidents() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn adding_key_without_record_warns() {
+async fn adding_nonexistent_record_to_subject_request_gives_warning() {
     let added = start_with_request()
         .await
         .send_ok("mia", TAKE_STEP, json!({"step": "add", "records": {"payroll": ["nope"]}}))
@@ -321,7 +321,7 @@ async fn adding_key_without_record_warns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn closing_after_refused_erasure_needs_confirmation() {
+async fn closing_subject_request_after_refused_erasure_needs_confirmation() {
     let globex = start_with_calls().await;
     globex.send_ok("mia", TAKE_STEP, find_step()).await;
     assert_refused(&globex.send("ada", TAKE_STEP, step("erase")).await, 409, "undecided");
@@ -332,7 +332,7 @@ async fn closing_after_refused_erasure_needs_confirmation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn record_referencing_another_person_is_undecided() {
+async fn subject_search_leaves_record_referencing_another_person_undecided() {
     let globex = start_with_calls().await;
     let add_reference = json!({"add_fields": [{"name": "other", "kind": "text", "references": "people"}]});
     let path = "/v1/tenants/globex/tables/talks";

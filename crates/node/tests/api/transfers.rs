@@ -63,7 +63,7 @@ pub async fn deliveries(client: &Client, query: &str) -> Vec<String> {
 
 // Invariant (access): Data for a recipient is checked, inspected and logged.
 #[tokio::test(start_paused = true)]
-async fn recipient_reads_are_checked_inspected_and_logged() {
+async fn exports_to_recipients_are_authorised_masked_and_logged() {
     let alice = start_with_recipients().await;
     for path in [RECORD.to_owned(), RECORDS.to_owned(), format!("{RECORD}/versions")] {
         assert_refused(&export(&alice, &path, "printer").await, 403, "not registered for the category 'payment'");
@@ -92,7 +92,7 @@ async fn recipient_reads_are_checked_inspected_and_logged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delivery_is_listed_during_flush() {
+async fn data_delivery_is_listed_while_ledger_is_being_flushed() {
     let alice = start_with_recipients().await;
     expect_ok(&export(&alice, RECORD, "bank").await);
     let (flushed, listed) = futures::future::join(alice.node.flush_ledger(), deliveries(&alice, "")).await;
@@ -101,7 +101,7 @@ async fn delivery_is_listed_during_flush() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn paging_whole_table_requires_recipient() {
+async fn paginating_whole_table_counts_as_export_and_requires_recipient() {
     let alice = start_with_recipients().await;
     let first = expect_ok(&alice.get(&format!("{RECORDS}?limit=1")).await);
     let next = format!("{RECORDS}?limit=1&page_token={}", first["next_page_token"].as_str().unwrap());
@@ -110,7 +110,7 @@ async fn paging_whole_table_requires_recipient() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn processing_record_flags_differences_from_agreement() {
+async fn record_of_processing_shows_differences_from_agreement() {
     let alice = start_with_recipients().await;
     expect_ok(&export(&alice, RECORD, "bank").await);
     assert_eq!(export(&alice, RECORD, "printer").await.status, 403);
@@ -174,7 +174,7 @@ fn notification(topic: Topic, tenant: &str) -> Notification {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sink_gets_permitted_masked_events_and_all_pages() {
+async fn sink_gets_only_permitted_masked_alerts_but_every_on_call_page() {
     let alice = start_with_recipients().await;
     let pager = Arc::new(MockPager::default());
     let egress = Egress::default();
@@ -207,7 +207,7 @@ async fn sink_gets_permitted_masked_events_and_all_pages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_event_about_tenant_counts_as_its_delivery() {
+async fn sending_platform_event_about_tenant_is_logged_for_that_tenant() {
     let carol = Client::start("carol").await;
     put_attested_entry(&carol, "platform", ("nda", "n"), "categories=security-events").await;
     put_attested_entry(

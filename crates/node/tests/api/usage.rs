@@ -5,7 +5,7 @@ use axum::body::Body;
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]
-async fn usage_report_is_operator_only_and_omits_keys() {
+async fn cluster_usage_report_is_operator_only_and_omits_record_keys() {
     let alice = Client::start("alice").await;
     alice.create_table("empty").await;
     let slow_body = Body::from_stream(futures::stream::once(async {

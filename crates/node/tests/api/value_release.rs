@@ -41,7 +41,7 @@ fn proof_path(entry: &Value) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reading_audit_values_is_audited_as_query() {
+async fn reading_record_values_in_audit_log_is_audited_as_query() {
     let alice = Client::start("alice").await;
     let put = |key: u32| json!({"op": "put", "table": "calls", "key": format!("k{key}"), "fields": {"b": "x"}});
     let body = json!({"operations": (0..60).map(put).collect::<Value>()});
@@ -62,7 +62,7 @@ async fn reading_audit_values_is_audited_as_query() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_read_without_values_is_audited_as_view() {
+async fn platform_reading_audit_log_without_values_is_audited_as_view() {
     let alice = Client::start("alice").await;
     for key in ["k", "l"] {
         put(&alice, "calls", key, json!({"b": "x"})).await;
@@ -113,7 +113,7 @@ async fn limited_auditor_sees_only_granted_fields() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn former_name_of_hidden_field_stays_hidden() {
+async fn audit_log_hides_values_under_former_name_of_hidden_field() {
     let alice = Client::start("alice").await;
     put(&alice, "calls", "k", json!({"a": 7, "b": "x"})).await;
     let limited = alice.add_user("lim", "acme", alice.limited_grant(Role::Auditor, &[("calls", "b")])).await;
@@ -124,7 +124,7 @@ async fn former_name_of_hidden_field_stays_hidden() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn former_name_of_hidden_table_stays_hidden() {
+async fn audit_log_hides_values_under_former_name_of_hidden_table() {
     let alice = Client::start("alice").await;
     alice.create_table("payroll").await;
     put(&alice, "calls", "k", json!({"b": "x"})).await;
@@ -135,7 +135,7 @@ async fn former_name_of_hidden_table_stays_hidden() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_needs_delegation_and_mfa_for_strict_values() {
+async fn platform_auditor_needs_delegation_and_mfa_for_strict_tenant_values() {
     let globex = Globex::start_strict().await;
     let sees_marker = async |auditor: &Client| {
         let entries = audit_entries(auditor, "tenant=globex&action=record.put").await;
@@ -159,7 +159,7 @@ async fn platform_needs_delegation_and_mfa_for_strict_values() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hunt_in_strict_tenant_needs_active_delegation() {
+async fn threat_hunt_in_strict_tenant_needs_active_delegation() {
     let globex = Globex::start_strict().await;
     let hunt = |tenant: &str| json!({"rules": RULES, "tenant": tenant});
     let job = |started: Value| format!("GET /v1/events/jobs/{}", started["id"].as_str().unwrap());
@@ -180,7 +180,7 @@ async fn hunt_in_strict_tenant_needs_active_delegation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn table_open_entry_lists_grants_and_purposes() {
+async fn audit_entry_for_opening_table_contains_grants_and_purposes() {
     let globex = Globex::start().await;
     globex.grant("mia", "calls").await;
     globex.read_record("mia", "payroll").await.unwrap();
@@ -206,8 +206,8 @@ async fn listing_duplicates_is_audited_as_record_reads() {
 async fn response_is_withheld_if_session_ends_meanwhile() {
     let bob = Client::start("bob").await;
     let caller = api::types::Caller::new(bob.address, bob.bearer.clone());
-    let principal = bob.node.authenticate(caller).await.unwrap();
-    let gate = ReleaseGate::open(&bob.node, &principal);
+    let requester = bob.node.authenticate(caller).await.unwrap();
+    let gate = ReleaseGate::open(&bob.node, &requester);
     bob.as_user("alice").create_table("notes").await;
     assert!(gate.confirm().await.is_ok());
     expect_ok(&bob.as_user("alice").send_json("PATCH", "/v1/users/bob", &[], json!({"disabled": true})).await);

@@ -22,7 +22,7 @@ async fn first_violation(client: &Client, path: &str) -> (String, String) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn numbers_and_times_parse_in_all_forms() {
+async fn api_accepts_numbers_and_timestamps_in_all_documented_forms() {
     let client = Client::start("alice").await;
     let carol = client.as_user("carol");
     let time_ms = 1_797_555_600_000_u64;
@@ -47,7 +47,7 @@ async fn numbers_and_times_parse_in_all_forms() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn invalid_parameter_is_named_with_reason() {
+async fn invalid_parameter_error_gives_parameter_name_and_reason() {
     let client = Client::start("alice").await;
     let (location, message) = first_violation(&client, &format!("{RECORDS}?city=Bern")).await;
     assert_eq!(location, "city");
@@ -83,7 +83,7 @@ async fn errors_never_claim_missing_record_exists() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dot_segment_keys_cannot_be_created() {
+async fn records_with_dot_or_double_dot_key_cannot_be_created() {
     let client = Client::start("alice").await;
     for key in ["%2E", "%2E%2E"] {
         let path = format!("{RECORDS}/{key}");
@@ -99,7 +99,7 @@ async fn dot_segment_keys_cannot_be_created() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gzip_request_is_limited_after_decompression() {
+async fn gzip_request_size_limit_applies_after_decompression() {
     let client = Client::start("alice").await;
     let put = async |body: Vec<u8>, coding: &'static str| {
         let headers = [("content-type", "application/json"), ("content-encoding", coding), ("if-none-match", "\"x\"")];

@@ -140,11 +140,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+        fn reading_arbitrary_segment_bytes_never_panics(bytes: Vec<u8>) {
             let _ = read_all(&bytes, None);
         }
         #[test]
-        fn damaged_record_does_not_affect_others(
+        fn damaged_buffer_record_leaves_others_readable(
             records in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 1..12),
             damage_index: proptest::sample::Index, mask in 1..=255_u8, is_encrypted: bool,
         ) {

@@ -108,7 +108,7 @@ pub struct Buffer {
     tail: File,
     /// The key for the records of the last segment, if they are encrypted.
     tail_key: Option<RecordCipher>,
-    files: FileCipher,
+    cipher: FileCipher,
     /// The sequence number of the next record to append.
     next_sequence: u64,
     /// The sequence number of the first unconfirmed record.
@@ -130,13 +130,13 @@ struct ReadState {
 }
 
 impl Buffer {
-    /// Opens a buffer that is not encrypted; see [`Self::open_with`].
+    /// Opens a buffer that is not encrypted; see [`Self::open_with_cipher`].
     pub fn open(folder: &Path, config: BufferConfig) -> io::Result<Self> {
-        Self::open_with(folder, config, &FileCipher::plain())
+        Self::open_with_cipher(folder, config, &FileCipher::plain())
     }
 
     /// Opens or creates the buffer of a folder. Truncates an incomplete end, and encrypts plaintext records.
-    pub fn open_with(folder: &Path, config: BufferConfig, files: &FileCipher) -> io::Result<Self> {
+    pub fn open_with_cipher(folder: &Path, config: BufferConfig, cipher: &FileCipher) -> io::Result<Self> {
         std::fs::create_dir_all(folder)?;
         let mut segments: VecDeque<Segment> = Segment::list(folder)?.into();
         let mut torn_bytes = 0;
@@ -146,7 +146,7 @@ impl Buffer {
             (next_sequence, torn_bytes) = last.truncate_torn_end(folder)?;
         }
         for segment in &mut segments {
-            if let Some(key) = segment.key(folder, files) {
+            if let Some(key) = segment.key(folder, cipher) {
                 segment.encrypt(folder, &key)?;
             }
         }
@@ -162,7 +162,7 @@ impl Buffer {
                 tail
             }
         };
-        let tail_key = segments.back().and_then(|last| last.key(folder, files));
+        let tail_key = segments.back().and_then(|last| last.key(folder, cipher));
         let max_bytes = config.max_bytes.max(BYTES_MIN);
         let segment_bytes_max = (max_bytes / SEGMENTS_MIN).min(SEGMENT_BYTES_MAX);
         let config = BufferConfig { max_bytes, ..config };
@@ -175,7 +175,7 @@ impl Buffer {
             segments,
             tail,
             tail_key,
-            files: files.clone(),
+            cipher: cipher.clone(),
             next_sequence,
             confirmed,
             reader,
@@ -299,7 +299,7 @@ impl Buffer {
         }
         self.tail.sync_data()?;
         let (segment, tail) = Segment::create(&self.folder, self.next_sequence)?;
-        self.tail_key = segment.key(&self.folder, &self.files);
+        self.tail_key = segment.key(&self.folder, &self.cipher);
         self.segments.push_back(segment);
         self.tail = tail;
         Ok(())
@@ -318,7 +318,7 @@ impl Buffer {
             if self.reader.segment_start != Some(first_sequence) {
                 self.reader.segment_start = Some(first_sequence);
                 self.reader.offset = frame::MAGIC.len();
-                self.reader.key = self.segments[index].key(&self.folder, &self.files);
+                self.reader.key = self.segments[index].key(&self.folder, &self.cipher);
                 self.reader.bytes.clear();
             }
             if (self.reader.bytes.len() as u64) < size_bytes {

@@ -43,9 +43,9 @@ impl Segment {
     }
 
     /// Returns the key for the segment's records, if they are encrypted.
-    pub(super) fn key(&self, folder: &Path, files: &FileCipher) -> Option<RecordCipher> {
+    pub(super) fn key(&self, folder: &Path, cipher: &FileCipher) -> Option<RecordCipher> {
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
-        files.record_cipher(&format!("buffer {name} {}", self.first_sequence))
+        cipher.record_cipher(&format!("buffer {name} {}", self.first_sequence))
     }
 
     /// Encrypts a segment that was written in plaintext. Its records keep their sequence numbers.

@@ -27,7 +27,8 @@ impl Record {
         if is_classified && fields.contains_key("type_uid") {
             return Cow::Borrowed(fields);
         }
-        self.to_event().map_or(Cow::Borrowed(fields), |(_, event, unread)| Cow::Owned(event_fields(event, unread)))
+        self.to_event()
+            .map_or(Cow::Borrowed(fields), |(_, event, missing_parts)| Cow::Owned(event_fields(event, missing_parts)))
     }
 
     /// Replaces the record's fields with its view.
@@ -55,8 +56,8 @@ impl Record {
         }
         // A `parse` transform must not hide fields that detection would have found in the original, so they are merged
         // in.
-        let Ok((_, original, unread)) = self.normalise_raw() else { return Ok(parsed) };
-        let mut added = event_fields(original, unread);
+        let Ok((_, original, missing_parts)) = self.normalise_raw() else { return Ok(parsed) };
+        let mut added = event_fields(original, missing_parts);
         if parsed.1.is_understood() {
             added.retain(|name, _| name == HOST_FIELD && !parsed.1.fields.contains_key(name));
         }
@@ -76,10 +77,10 @@ impl Record {
 
     /// Normalises the bytes that were received. If a syslog line names no host, the sender's address becomes the host.
     fn normalise_raw(&self) -> Result<(RawEvent, Event, MissingParts), RejectReason> {
-        let (raw, event, unread) = normalise(self.to_raw_event(self.source, self.raw.clone()))?;
+        let (raw, event, missing_parts) = normalise(self.to_raw_event(self.source, self.raw.clone()))?;
         match self.sender().filter(|_| raw.source == SourceKind::Syslog && !event.fields.contains_key(HOST_FIELD)) {
             Some(sender) => normalise(raw.with_sender(sender)),
-            None => Ok((raw, event, unread)),
+            None => Ok((raw, event, missing_parts)),
         }
     }
 
@@ -100,16 +101,16 @@ impl Record {
 }
 
 fn normalise(raw: RawEvent) -> Result<(RawEvent, Event, MissingParts), RejectReason> {
-    let (event, unread) = normalise_with_report(&raw).map_err(|reject| reject.reason)?;
-    Ok((raw, event, unread))
+    let (event, missing_parts) = normalise_with_report(&raw).map_err(|reject| reject.reason)?;
+    Ok((raw, event, missing_parts))
 }
 
 /// Returns an event's fields such that normalising them gives the event again: with its log source and its time.
-pub(crate) fn event_fields(event: Event, unread: MissingParts) -> Fields {
+pub(crate) fn event_fields(event: Event, missing_parts: MissingParts) -> Fields {
     let Event { mut fields, logsource: source, time_ms, received_ms, .. } = event;
-    if unread.time && fields.get("time").is_some_and(|time| time == time_ms) {
+    if missing_parts.time && fields.get("time").is_some_and(|time| time == time_ms) {
         fields.remove("time");
-    } else if !unread.time && find_time_ms(&fields, received_ms) != Some(time_ms) {
+    } else if !missing_parts.time && find_time_ms(&fields, received_ms) != Some(time_ms) {
         fields.insert("time".into(), time_ms.into());
     }
     // One value is a string, several are a list. Services are always a list.

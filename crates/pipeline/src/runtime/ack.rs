@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batch_is_acknowledged_after_all_branches() {
+    fn batch_is_acknowledged_once_all_branches_are_durable() {
         let (done, mut acked) = oneshot::channel();
         let ack = BatchAck::new(Some(done));
         let first = BranchAck::new(&ack);
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_branch_prevents_acknowledgement() {
+    fn batch_is_not_acknowledged_if_one_branch_is_lost() {
         let (done, mut acked) = oneshot::channel();
         let ack = BatchAck::new(Some(done));
         let first = BranchAck::new(&ack);

@@ -31,7 +31,7 @@ pub trait DeadLetterHooks: Send + Sync + 'static {
 /// and replays each file of letters. A file is deleted only after that has succeeded.
 pub(super) async fn poll_dead_letters(
     ctx: PumpContext,
-    (root, keys): (PathBuf, FileCipher),
+    (root, cipher): (PathBuf, FileCipher),
     hooks: Option<Arc<dyn DeadLetterHooks>>,
 ) {
     for poll in 1.. {
@@ -41,11 +41,11 @@ pub(super) async fn poll_dead_letters(
                 let hooks = Arc::clone(hooks);
                 ctx.dead_letters.expire(move |tenant| hooks.cutoff_ms(tenant)).await;
             }
-            audit_operations(&**hooks, &root, &keys).await;
+            audit_operations(&**hooks, &root, &cipher).await;
         }
         let folder = root.clone();
-        let keys = keys.clone();
-        let listed = tokio::task::spawn_blocking(move || dead_letter::pending_replays(&folder, &keys)).await;
+        let cipher = cipher.clone();
+        let listed = tokio::task::spawn_blocking(move || dead_letter::pending_replays(&folder, &cipher)).await;
         let files = match listed {
             Ok(Ok(files)) => files,
             Ok(Err(error)) => {
@@ -74,8 +74,8 @@ pub(super) async fn poll_dead_letters(
 }
 
 /// Writes pending operations to the audit log, and deletes the file of each one that was written.
-async fn audit_operations(hooks: &dyn DeadLetterHooks, folder: &Path, keys: &FileCipher) {
-    let operations = match dead_letter::pending_operations(folder, keys) {
+async fn audit_operations(hooks: &dyn DeadLetterHooks, folder: &Path, cipher: &FileCipher) {
+    let operations = match dead_letter::pending_operations(folder, cipher) {
         Ok(operations) => operations,
         Err(error) => return tracing::warn!(%error, "cannot read pending dead letter operations"),
     };

@@ -171,7 +171,7 @@ impl BulkDelivery {
     /// Returns when every record was delivered, dead-lettered or filtered out. Retries all errors that are not
     /// permanent.
     async fn deliver_all(&self, batch: BulkBatch) {
-        self.counters.add_left_out(batch.filtered);
+        self.counters.add_filtered(batch.filtered);
         self.dead_letters.append_records(&self.name, &batch.rejected).await;
         let mut records = batch.records;
         let mut rows = Arc::new(batch.rows);

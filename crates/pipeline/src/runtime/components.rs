@@ -110,13 +110,13 @@ impl RunningSink {
             return JoinSet::new();
         }
         *outlet = self.outlet.clone();
-        std::mem::take(&mut self.tasks.set)
+        std::mem::take(&mut self.tasks.join_set)
     }
 }
 
 /// Tasks that end when their channel is closed and empty.
 pub(super) struct ComponentTasks {
-    set: JoinSet<()>,
+    join_set: JoinSet<()>,
     /// Stops the task that reads from the disk buffer after its current batch. The rest stays on disk.
     stop: watch::Sender<bool>,
     disk: Option<Arc<AsyncBuffer>>,
@@ -129,7 +129,7 @@ impl ComponentTasks {
     }
 
     pub(super) fn adopt(&mut self, mut others: JoinSet<()>) {
-        self.set.spawn(async move { while others.join_next().await.is_some() {} });
+        self.join_set.spawn(async move { while others.join_next().await.is_some() {} });
     }
 }
 
@@ -140,9 +140,9 @@ pub(super) async fn drain_tasks(components: Vec<ComponentTasks>, deadline: Insta
     }
     let mut has_drained = true;
     for mut tasks in components {
-        let drained = async { while tasks.set.join_next().await.is_some() {} };
+        let drained = async { while tasks.join_set.join_next().await.is_some() {} };
         has_drained &= tokio::time::timeout_at(deadline, drained).await.is_ok();
-        tasks.set.shutdown().await;
+        tasks.join_set.shutdown().await;
         // The buffer may be opened again only after the last access to the disk has ended.
         for _ in 0..DISK_RELEASE_POLLS_MAX {
             if tasks.disk.as_ref().is_none_or(|disk| Arc::strong_count(disk) == 1) {
@@ -159,12 +159,12 @@ pub(super) async fn drain_tasks(components: Vec<ComponentTasks>, deadline: Insta
 pub(super) struct ComponentStarter {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) folder: PathBuf,
-    pub(super) files: FileCipher,
+    pub(super) cipher: FileCipher,
     pub(super) node: Arc<str>,
     pub(super) default_tenant: Arc<str>,
     pub(super) gate: Gate,
     pub(super) pump_ctx: PumpContext,
-    pub(super) parked: ParkedSockets,
+    pub(super) parked_sockets: ParkedSockets,
 }
 
 impl ComponentStarter {
@@ -183,7 +183,7 @@ impl ComponentStarter {
         let dead_letters = Arc::clone(&self.pump_ctx.dead_letters);
         let opened = AsyncBuffer::open(
             name,
-            (&path, &self.files),
+            (&path, &self.cipher),
             config.unwrap_or(&ORPHAN_BUFFER_CONFIG),
             Arc::clone(&counters),
             dead_letters,
@@ -198,7 +198,7 @@ impl ComponentStarter {
 
     fn new_tasks(&self, name: &str, disk: Option<Arc<AsyncBuffer>>) -> ComponentTasks {
         ComponentTasks {
-            set: JoinSet::new(),
+            join_set: JoinSet::new(),
             stop: watch::Sender::new(false),
             disk,
             counters: self.pump_ctx.metrics.get(name),
@@ -227,13 +227,13 @@ impl ComponentStarter {
         let worker = SinkWorker::new(ImmediateDelivery { name: Arc::clone(name), destination, counters, dead_letters });
         match disk {
             None => {
-                tasks.set.spawn(supervised!(delivery_supervisor, worker.drain_queue(&mut queue)));
+                tasks.join_set.spawn(supervised!(delivery_supervisor, worker.drain_queue(&mut queue)));
             }
             Some(disk) => {
                 let disk_copy = Arc::clone(&disk);
                 let stop = tasks.stop.subscribe();
-                tasks.set.spawn(supervised!(writer_supervisor, deliver::write_to_disk(&mut queue, &disk_copy)));
-                tasks.set.spawn(supervised!(delivery_supervisor, worker.drain_disk(&disk, stop.clone())));
+                tasks.join_set.spawn(supervised!(writer_supervisor, deliver::write_to_disk(&mut queue, &disk_copy)));
+                tasks.join_set.spawn(supervised!(delivery_supervisor, worker.drain_disk(&disk, stop.clone())));
             }
         }
         RunningSink { outlet, buffer, queue: sender, tasks }
@@ -244,13 +244,13 @@ impl ComponentStarter {
         std::fs::create_dir_all(&folder).map_err(|error| PipelineStartError::Disk { path: folder.clone(), error })?;
         let name: Arc<str> = format!("{}.{}", self.node, entry.name).into();
         let clock = Arc::clone(&self.clock);
-        let files = self.files.clone();
+        let cipher = self.cipher.clone();
         let ctx = SourceContext {
             clock,
             folder,
-            files,
+            cipher,
             counters: Arc::default(),
-            shutdown: SourceShutdown::new(&self.parked),
+            shutdown: SourceShutdown::new(&self.parked_sockets),
         };
         let shutdown = matches!(entry.config, SourceConfig::Syslog(_)).then(|| ctx.shutdown.clone());
         let config = entry.config.clone();
@@ -291,16 +291,16 @@ impl ComponentStarter {
         let name_copy = Arc::clone(&name);
         match disk {
             None => {
-                pumps.set.spawn(supervised!(pump_supervisor, pump::forward(&pump_ctx, &name, &mut batches)));
+                pumps.join_set.spawn(supervised!(pump_supervisor, pump::forward(&pump_ctx, &name, &mut batches)));
             }
             Some(disk) => {
                 let disk_copy = Arc::clone(&disk);
                 let stop = pumps.stop.subscribe();
-                pumps.set.spawn(supervised!(
+                pumps.join_set.spawn(supervised!(
                     writer_supervisor,
                     pump::write_to_disk(&pump_ctx_copy, &name_copy, &mut batches, &disk_copy)
                 ));
-                pumps.set.spawn(supervised!(
+                pumps.join_set.spawn(supervised!(
                     pump_supervisor,
                     pump::forward_from_disk(&pump_ctx, &name, &disk, stop.clone())
                 ));

@@ -10,11 +10,11 @@ use std::time::Duration;
 pub struct ComponentCounters {
     received: AtomicU64,
     sent: AtomicU64,
-    left_out: AtomicU64,
+    filtered: AtomicU64,
     dropped: AtomicU64,
     dead_lettered: AtomicU64,
-    untimed: AtomicU64,
-    unread: AtomicU64,
+    missing_time: AtomicU64,
+    unreadable_field: AtomicU64,
     /// The content of the in-memory queue only. [`ComponentCounts`] also includes the content of the disk buffer.
     buffered_events: AtomicU64,
     buffered_bytes: AtomicU64,
@@ -64,8 +64,8 @@ impl ComponentCounters {
     pub(super) fn add_sent(&self, count: u64) {
         self.sent.fetch_add(count, Ordering::Relaxed);
     }
-    pub(super) fn add_left_out(&self, count: u64) {
-        self.left_out.fetch_add(count, Ordering::Relaxed);
+    pub(super) fn add_filtered(&self, count: u64) {
+        self.filtered.fetch_add(count, Ordering::Relaxed);
     }
     pub(super) fn add_dropped(&self, count: u64) {
         self.dropped.fetch_add(count, Ordering::Relaxed);
@@ -73,9 +73,9 @@ impl ComponentCounters {
     pub(super) fn add_dead_lettered(&self, count: u64) {
         self.dead_lettered.fetch_add(count, Ordering::Relaxed);
     }
-    pub(super) fn add_unreadable(&self, untimed: u64, unread: u64) {
-        self.untimed.fetch_add(untimed, Ordering::Relaxed);
-        self.unread.fetch_add(unread, Ordering::Relaxed);
+    pub(super) fn add_unreadable(&self, missing_time: u64, unreadable_field: u64) {
+        self.missing_time.fetch_add(missing_time, Ordering::Relaxed);
+        self.unreadable_field.fetch_add(unreadable_field, Ordering::Relaxed);
     }
     pub(super) fn add_wait_time(&self, time: Duration) {
         self.waited_us.fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -113,11 +113,11 @@ impl ComponentCounters {
         ComponentCounts {
             received: load(&self.received),
             sent: load(&self.sent),
-            left_out: load(&self.left_out),
+            left_out: load(&self.filtered),
             dropped: load(&self.dropped),
             dead_lettered: load(&self.dead_lettered),
-            untimed: load(&self.untimed),
-            unread: load(&self.unread),
+            untimed: load(&self.missing_time),
+            unread: load(&self.unreadable_field),
             buffered_events: load(&self.buffered_events) + load(&self.disk_events),
             buffered_bytes: load(&self.buffered_bytes) + load(&self.disk_bytes),
             waited_us: load(&self.waited_us),

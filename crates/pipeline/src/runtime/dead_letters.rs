@@ -77,6 +77,6 @@ impl DeadLetterQueue {
     /// Returns the number of files deleted at the size limit, and the size on disk in bytes.
     pub(super) fn usage(&self) -> (u64, u64) {
         let store = self.store.lock();
-        (store.lost_files(), store.size_bytes())
+        (store.evicted_file_count(), store.size_bytes())
     }
 }

@@ -183,7 +183,7 @@ impl ImmediateDelivery {
     /// Returns when every record was delivered, dead-lettered or filtered out.
     async fn deliver_all(&self, records: Vec<Record>) {
         let mut prepared = self.destination.prepare(records);
-        self.counters.add_left_out(prepared.filtered);
+        self.counters.add_filtered(prepared.filtered);
         self.counters.add_unreadable(prepared.missing_time, prepared.unreadable_field);
         self.dead_letters.append_records(&self.name, &std::mem::take(&mut prepared.rejected)).await;
         let mut start = 0;

@@ -57,12 +57,12 @@ fn shutdown_error(_: tokio::task::JoinError) -> io::Error {
 impl AsyncBuffer {
     pub(super) fn open(
         name: &Arc<str>,
-        (folder, files): (&Path, &FileCipher),
+        (folder, cipher): (&Path, &FileCipher),
         config: &BufferConfig,
         counters: Arc<ComponentCounters>,
         dead_letters: Arc<DeadLetterQueue>,
     ) -> io::Result<Arc<Self>> {
-        let buffer = Buffer::open_with(folder, config.clone(), files)?;
+        let buffer = Buffer::open_with_cipher(folder, config.clone(), cipher)?;
         if buffer.torn_bytes() > 0 {
             tracing::warn!(component = %name, bytes = buffer.torn_bytes(), "truncated a buffer's torn end");
         }
@@ -278,14 +278,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn empty_read_does_not_confirm_pending_records() {
+    async fn empty_disk_buffer_read_leaves_pending_records_unconfirmed() {
         let folder = tempfile::tempdir().unwrap();
-        let files = FileCipher::plain();
-        let letters = DeadLetterStore::open(&folder.path().join("dead"), &files, 1 << 20).unwrap();
+        let cipher = FileCipher::plain();
+        let letters = DeadLetterStore::open(&folder.path().join("dead"), &cipher, 1 << 20).unwrap();
         let letters = Arc::new(DeadLetterQueue::new(letters, Default::default(), Arc::new(FixedClock)));
         let path = folder.path().join("buffer");
         let config = toml::from_str("max_bytes = 1048576").unwrap();
-        let disk = AsyncBuffer::open(&"lake".into(), (&path, &files), &config, Arc::default(), letters).unwrap();
+        let disk = AsyncBuffer::open(&"lake".into(), (&path, &cipher), &config, Arc::default(), letters).unwrap();
         let event = RawEvent { source: SourceKind::Ndjson, received_ms: 0, position: None, bytes: "{}".into() };
         assert!(disk.append(&[event.into()]).await);
         let (_, end) = disk.next_batch().await;

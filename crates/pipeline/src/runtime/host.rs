@@ -21,7 +21,7 @@ pub struct PipelineHost {
     /// The folder for buffers, dead letters and the read positions of sources.
     pub folder: PathBuf,
     /// The encryption of the files in that folder.
-    pub files: FileCipher,
+    pub cipher: FileCipher,
     /// The name of this node. Names of streams begin with it, so that positions are unique across nodes.
     pub node: Arc<str>,
     /// The tenant of events whose source has none.

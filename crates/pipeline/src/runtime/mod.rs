@@ -111,7 +111,7 @@ impl Pipeline {
         let PipelineHost {
             clock,
             folder,
-            files,
+            cipher,
             node,
             default_tenant,
             builtin_sinks,
@@ -124,7 +124,7 @@ impl Pipeline {
         let prepared = PreparedTopology::new(topology, sinks)?;
         let letters_folder = dead_letters_folder(&folder);
         let metrics = CounterRegistry::default();
-        let letter_store = DeadLetterStore::open(&letters_folder, &files, host.dead_letters_bytes_max);
+        let letter_store = DeadLetterStore::open(&letters_folder, &cipher, host.dead_letters_bytes_max);
         let letter_store =
             letter_store.map_err(|error| PipelineStartError::Disk { path: letters_folder.clone(), error })?;
         let dead_letters = Arc::new(DeadLetterQueue::new(letter_store, metrics.clone(), Arc::clone(&clock)));
@@ -132,20 +132,20 @@ impl Pipeline {
             routes: Arc::default(),
             metrics: metrics.clone(),
             dead_letters: Arc::clone(&dead_letters),
-            call_joiner: Arc::new(CallJoiner::load(&LastGoodStore::new(folder.join(CALLS_FOLDER), files.clone()))),
+            call_joiner: Arc::new(CallJoiner::load(&LastGoodStore::new(folder.join(CALLS_FOLDER), cipher.clone()))),
         };
         let replay_task =
-            background::poll_dead_letters(pump_ctx.clone(), (letters_folder, files.clone()), dead_letter_hooks);
+            background::poll_dead_letters(pump_ctx.clone(), (letters_folder, cipher.clone()), dead_letter_hooks);
         let mut pipeline = Self {
             starter: ComponentStarter {
                 clock,
                 folder,
-                files,
+                cipher,
                 node,
                 default_tenant,
                 gate,
                 pump_ctx,
-                parked: ParkedSockets::default(),
+                parked_sockets: ParkedSockets::default(),
             },
             builtin_sinks,
             builtin_sources: builtin_sources.keys().cloned().collect(),
@@ -204,7 +204,7 @@ impl Pipeline {
     /// [`Self::resume`] would open the sources again.
     pub async fn pause(&mut self) {
         join_all(self.sources.values_mut().filter(|source| source.entry.is_some()).map(RunningSource::close)).await;
-        self.starter.parked.clear();
+        self.starter.parked_sockets.clear();
     }
 
     /// Opens the sources again after [`Self::pause`].
@@ -222,7 +222,7 @@ impl Pipeline {
             let name = entry?.file_name().to_string_lossy().into_owned();
             let tasks = self.sources.get(&*name).map(|source| &source.pumps);
             if !tasks.or_else(|| Some(&self.sinks.get(&*name)?.tasks)).is_some_and(|tasks| tasks.has_disk()) {
-                let buffer = Buffer::open_with(&folder.join(&name), ORPHAN_BUFFER_CONFIG, &self.starter.files)?;
+                let buffer = Buffer::open_with_cipher(&folder.join(&name), ORPHAN_BUFFER_CONFIG, &self.starter.cipher)?;
                 counts.insert(name, buffer.unconfirmed_count());
             }
         }
@@ -240,9 +240,9 @@ impl Pipeline {
         self.starter.pump_ctx.routes.store(None);
         let deliveries = std::mem::take(&mut self.sinks).into_values().map(|sink| sink.tasks).collect();
         let sinks_drained = drain_tasks(deliveries, deadline).await;
-        let ComponentStarter { folder, files, pump_ctx, .. } = self.starter;
+        let ComponentStarter { folder, cipher, pump_ctx, .. } = self.starter;
         let is_in_use = move |name: &str| self.active.plan.entry_point(&name.into()).is_some();
-        let save = move || pump_ctx.call_joiner.save(&LastGoodStore::new(folder.join(CALLS_FOLDER), files), is_in_use);
+        let save = move || pump_ctx.call_joiner.save(&LastGoodStore::new(folder.join(CALLS_FOLDER), cipher), is_in_use);
         let _ = tokio::task::spawn_blocking(save).await;
         sinks_drained && sources_drained
     }
@@ -327,7 +327,7 @@ impl Pipeline {
             let source = self.starter.open_source(entry).await;
             opened.extend(on_failure.apply(source)?);
         }
-        self.starter.parked.clear();
+        self.starter.parked_sockets.clear();
         Ok(opened)
     }
 

@@ -88,7 +88,7 @@ impl PumpContext {
             let counters = self.metrics.get(&name);
             counters.add_received(counts.received);
             counters.add_sent(counts.sent);
-            counters.add_left_out(counts.filtered);
+            counters.add_filtered(counts.filtered);
             counters.add_unreadable(counts.missing_time, counts.unreadable_field);
         }
         if let Some(source) = rejected.first().and_then(|(_, record, _)| source_name(record)) {

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stop_withholds_partly_coalesced_batch() {
+    async fn stopped_stream_does_not_emit_partly_coalesced_batch() {
         let (sender, groups) = coalescing_channel(2, LINGER);
         let stop = watch::Sender::new(false);
         let mut groups = pin!(until_stop(groups, stop.subscribe()));

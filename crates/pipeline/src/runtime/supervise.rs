@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn source_reopens_after_any_exit() {
+    async fn supervisor_reopens_source_after_any_exit() {
         let counters = Arc::<ComponentCounters>::default();
         let (out, _receiver) = mpsc::channel(1);
         let script = Arc::new(Mutex::new(vec!["stays", "well", "error", "cannot be opened", "panic"]));

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn append_removes_torn_line() {
+    fn directory_sink_removes_torn_line_before_appending() {
         let folder = tempfile::tempdir().unwrap();
         append(folder.path(), "2026-11-24", b"one\n", 1 << 20).unwrap();
         let path = folder.path().join("2026-11-24-0000.ndjson");
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn full_file_rolls_over() {
+    fn directory_sink_starts_new_file_at_size_limit() {
         let folder = tempfile::tempdir().unwrap();
         for line in [b"one\n", b"two\n", b"six\n"] {
             append(folder.path(), "2026-11-24", line, 8).unwrap();

@@ -60,8 +60,11 @@ impl Notification {
         };
         let listed = &incident.events[..incident.events.len().min(EVENTS_LISTED_MAX)];
         let mut body = base_finding(2005, activity_id, at_ms, incident.severity, &incident.tenant);
-        body["finding_info_list"] =
-            incident.alerts.iter().map(|(id, line)| alert_finding_info(&id.to_string(), line)).collect();
+        body["finding_info_list"] = incident
+            .alerts
+            .iter()
+            .map(|(id, alert_summary)| alert_finding_info(&id.to_string(), alert_summary))
+            .collect();
         body["desc"] = json!(incident.title);
         body["status_id"] = incident.status.ocsf_id().into();
         body["status"] = json!(incident.status);
@@ -103,19 +106,18 @@ fn notable_change(incident: &Incident, change: &HistoryEntry) -> Option<&'static
         _ if change.void.is_some() => None,
         _ if change.reopens => Some("reopened"),
         ChangeKind::Opened { .. } => Some("opened"),
-        ChangeKind::AlertJoined { summary: line, .. } => {
+        ChangeKind::AlertJoined { summary: alert_summary, .. } => {
             let earlier = incident.history.iter().take_while(|entry| entry.id != change.id);
             let earlier_severities =
                 earlier.filter(|entry| entry.void.is_none()).filter_map(|entry| match &entry.change.kind {
-                    ChangeKind::Opened { summary: line, .. } | ChangeKind::AlertJoined { summary: line, .. } => {
-                        Some(line.severity)
-                    }
+                    ChangeKind::Opened { summary: alert_summary, .. }
+                    | ChangeKind::AlertJoined { summary: alert_summary, .. } => Some(alert_summary.severity),
                     _ => None,
                 });
             // A notification carries the incident's current severity. If a later change has raised the severity
             // further, reporting this rise too would send a duplicate.
-            let sets_severity = incident.severity_set.is_none() && line.severity == incident.severity;
-            (sets_severity && earlier_severities.max() < Some(line.severity)).then_some("severity raised")
+            let sets_severity = incident.severity_set.is_none() && alert_summary.severity == incident.severity;
+            (sets_severity && earlier_severities.max() < Some(alert_summary.severity)).then_some("severity raised")
         }
         ChangeKind::SeveritySet { .. } => Some("severity changed"),
         ChangeKind::Acknowledged => Some("acknowledged"),
@@ -145,14 +147,14 @@ fn base_finding(class_uid: u32, activity_id: u32, time_ms: u64, severity: Severi
     })
 }
 
-fn alert_finding_info(id: &str, line: &AlertSummary) -> Value {
+fn alert_finding_info(id: &str, alert_summary: &AlertSummary) -> Value {
     json!({
         "uid": id,
-        "title": line.title,
-        "analytic": { "uid": line.rule, "name": line.title, "type_id": 1, "type": "Rule" },
-        "first_seen_time": line.first_ms,
-        "last_seen_time": line.last_ms,
-        "types": line.tags,
+        "title": alert_summary.title,
+        "analytic": { "uid": alert_summary.rule, "name": alert_summary.title, "type_id": 1, "type": "Rule" },
+        "first_seen_time": alert_summary.first_ms,
+        "last_seen_time": alert_summary.last_ms,
+        "types": alert_summary.tags,
     })
 }
 

@@ -181,7 +181,7 @@ mod tests {
     use reqwest::header::HeaderValue;
 
     #[test]
-    fn only_invalid_request_statuses_are_permanent() {
+    fn only_invalid_request_http_statuses_are_permanent_errors() {
         assert!([301, 401, 403, 404, 409, 410, 423, 429, 500, 503].into_iter().all(|status| !is_permanent(status)));
         assert!([400, 413, 415, 422].into_iter().all(is_permanent));
     }
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn error_detail_is_one_short_line() {
+    fn http_error_body_is_reduced_to_one_short_line() {
         assert_eq!(error_detail(b"{\n  \"title\": \"no \x1b[31m\"\n}"), ": { \"title\": \"no [31m\" }");
         assert_eq!(error_detail("x".repeat(1_000).as_bytes()).len(), REASON_CHARACTERS_MAX + 2);
         let s3_error = "<?xml version=\"1.0\"?>\n<Error><Code>AccessDenied</Code><Message>No</Message><AWSAccessKeyId>K</AWSAccessKeyId>";

@@ -7,35 +7,35 @@ use model::sensitive::Masker;
 use serde_json::Value;
 
 /// Masks the subject and the body. Returns whether anything was masked.
-pub fn mask_notification(notification: &mut Notification, inspection: &mut Masker) -> bool {
-    if inspection.is_disabled() {
+pub fn mask_notification(notification: &mut Notification, masker: &mut Masker) -> bool {
+    if masker.is_disabled() {
         return false;
     }
     let is_body_masked = match serde_json::from_str::<Value>(&notification.body) {
         Ok(mut body) => {
-            let is_masked = inspection.mask_json(&mut body);
+            let is_masked = masker.mask_json(&mut body);
             if is_masked {
                 notification.body = body.to_string();
             }
             is_masked
         }
-        Err(_) => inspection.mask_text(&mut notification.body),
+        Err(_) => masker.mask_text(&mut notification.body),
     };
-    inspection.mask_text(&mut notification.subject) || is_body_masked
+    masker.mask_text(&mut notification.subject) || is_body_masked
 }
 
 /// Masks the fields and the line of an event. Returns whether anything was masked.
-pub fn mask_row(row: &mut ExportRow, inspection: &mut Masker) -> bool {
-    if inspection.is_disabled() {
+pub fn mask_row(row: &mut ExportRow, masker: &mut Masker) -> bool {
+    if masker.is_disabled() {
         return false;
     }
     let mut is_masked = false;
     for value in row.entry.event.fields.values_mut() {
-        is_masked |= inspection.mask_json(value);
+        is_masked |= masker.mask_json(value);
     }
     for bytes in row.line.iter_mut().chain([&mut row.entry.event.raw]) {
         let mut line = text::decode_line(&bytes[..]).into_owned();
-        if inspection.mask_text(&mut line) {
+        if masker.mask_text(&mut line) {
             *bytes = line.into();
             is_masked = true;
         }

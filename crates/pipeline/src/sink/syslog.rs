@@ -246,14 +246,14 @@ mod tests {
     }
 
     #[test]
-    fn line_follows_rfc_5424() {
+    fn syslog_sink_formats_lines_as_rfc_5424() {
         let line = format_line(&sample_notification("Brute force\non h", "k/1", r#"{"a":"]"}"#), 13, "eu-1");
         let expected = r#"<107>1 2026-11-23T21:00:00.007Z eu-1 holdfast - incident [holdfast@32473 key="k/1" tenant="acme" severity="high" body="{\"a\":\"\]\"}"] Brute force on h"#;
         assert_eq!(line, expected);
     }
 
     #[test]
-    fn line_stays_within_limit_despite_escaping() {
+    fn syslog_line_stays_within_size_limit_despite_escaping() {
         let check = |notification: &Notification, has_body: bool| {
             let line = format_line(notification, 13, &"h".repeat(255));
             assert!(line.len() <= LINE_SIZE_BYTES_MAX, "{}", line.len());

@@ -49,7 +49,7 @@ pub struct WebhookSink {
     filter: NotificationFilter,
     last_test_ms: AtomicU64,
     /// For each partly sent notification, by key, the requests that were accepted.
-    accepted: Mutex<BTreeMap<String, Vec<String>>>,
+    accepted_bodies: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
 impl WebhookSink {
@@ -75,18 +75,18 @@ impl WebhookSink {
             quoted_key: config.quoted_key,
             filter: config.wants.clone(),
             last_test_ms: AtomicU64::new(0),
-            accepted: Mutex::default(),
+            accepted_bodies: Mutex::default(),
         })
     }
 
     /// Sends the requests of a notification. A retry leaves out the accepted ones, which could use up a rate limit.
     async fn deliver_one(&self, notification: &Notification) -> Result<(), SinkError> {
-        let mut sent = self.accepted.lock().remove(&notification.key).unwrap_or_default();
+        let mut sent = self.accepted_bodies.lock().remove(&notification.key).unwrap_or_default();
         let mut bodies = self.format.request_bodies(notification, &self.routing_key, &self.filter)?;
         bodies.retain(|body| !sent.contains(body));
         for body in bodies {
             if let Err(error) = self.post(notification, body.clone()).await {
-                let mut accepted = self.accepted.lock();
+                let mut accepted = self.accepted_bodies.lock();
                 accepted.extend((!sent.is_empty()).then(|| (notification.key.clone(), sent)));
                 if accepted.len() > PARTIAL_DELIVERIES_MAX {
                     accepted.pop_first();

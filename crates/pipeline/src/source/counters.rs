@@ -18,24 +18,24 @@ pub struct SourceCounters {
     /// Batches that had to wait because the channel was full.
     pub waits: AtomicU64,
     /// Batches that did not become durable and are read again.
-    pub repeats: AtomicU64,
+    pub retried_batches: AtomicU64,
     /// Losses before reading: datagrams dropped by the kernel, and files removed or overwritten before their end was
     /// read.
     pub lost: AtomicU64,
     /// Connections accepted.
     pub connections: AtomicU64,
     /// Connections closed immediately, because the peer had too many.
-    pub turned_away: AtomicU64,
+    pub rejected_connections: AtomicU64,
     /// Connections open now.
-    pub open: AtomicU64,
+    pub open_connections: AtomicU64,
     /// Connections that ended with an error or a timeout.
-    pub broken: AtomicU64,
+    pub failed_connections: AtomicU64,
     /// TLS handshakes that failed or timed out.
     pub handshakes_failed: AtomicU64,
     /// Unreadable fields in events that were passed on without them.
-    pub unread: AtomicU64,
+    pub unreadable_fields: AtomicU64,
     /// Requests refused because they were malformed or too large, or did not become durable in time.
-    pub refused: AtomicU64,
+    pub refused_requests: AtomicU64,
     /// Files open now.
     pub files: AtomicU64,
     /// Files that cannot be read now, or have waited for more than a minute.
@@ -50,15 +50,15 @@ impl SourceCounters {
             ("bytes", &self.bytes),
             ("rejects", &self.rejects),
             ("waits", &self.waits),
-            ("repeats", &self.repeats),
+            ("repeats", &self.retried_batches),
             ("lost", &self.lost),
             ("connections", &self.connections),
-            ("turned_away", &self.turned_away),
-            ("open", &self.open),
-            ("broken", &self.broken),
+            ("turned_away", &self.rejected_connections),
+            ("open", &self.open_connections),
+            ("broken", &self.failed_connections),
             ("handshakes_failed", &self.handshakes_failed),
-            ("unread", &self.unread),
-            ("refused", &self.refused),
+            ("unread", &self.unreadable_fields),
+            ("refused", &self.refused_requests),
             ("files", &self.files),
             ("unread_files", &self.unread_files),
         ]

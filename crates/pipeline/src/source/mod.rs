@@ -118,7 +118,7 @@ pub struct SourceContext {
     /// The folder for checkpoints, one file per source.
     pub folder: PathBuf,
     /// The encryption of those files.
-    pub files: FileCipher,
+    pub cipher: FileCipher,
     /// The counters of the source, which continue when it is reopened.
     pub counters: Arc<SourceCounters>,
     pub shutdown: SourceShutdown,

@@ -157,7 +157,7 @@ impl Listener {
                     let _ = SockRef::from(&tcp).set_tcp_keepalive(&keep_alive);
                     let peer = Peer::new(peer.ip());
                     let Some(slot) = PeerSlot::try_acquire(&peers, peer, self.peer_connections_max) else {
-                        add(&self.counters.turned_away, 1);
+                        add(&self.counters.rejected_connections, 1);
                         continue;
                     };
                     let tls = self.tls.as_ref().map(|tls| tls.config(self.clock.monotonic(), self.reload_interval));
@@ -176,7 +176,7 @@ impl Listener {
                             }
                         };
                         if let Err(error) = serve(stream, peer).await {
-                            add(&guard.0.broken, 1);
+                            add(&guard.0.failed_connections, 1);
                             tracing::debug!(?peer, %error, "connection failed");
                         }
                     });
@@ -253,14 +253,14 @@ struct OpenGuard(Arc<SourceCounters>);
 impl OpenGuard {
     fn new(counters: &Arc<SourceCounters>) -> Self {
         add(&counters.connections, 1);
-        add(&counters.open, 1);
+        add(&counters.open_connections, 1);
         Self(Arc::clone(counters))
     }
 }
 
 impl Drop for OpenGuard {
     fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Ordering::Relaxed);
+        self.0.open_connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

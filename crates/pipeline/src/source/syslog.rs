@@ -380,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drop_count_is_parsed_by_socket_inode() {
+    fn kernel_udp_drop_count_is_found_by_socket_inode() {
         let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode ref pointer drops\n \
             1: 0100007F:0202 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 41 2 0000000000000000 3\n \
             2: 0100007F:0203 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 42 2 0000000000000000 17\n";

@@ -188,7 +188,7 @@ impl TopologyChecker<'_> {
     fn check_settings(&mut self) {
         let sources = self.topology.sources.iter().map(|source| {
             let config = &source.config;
-            (&source.name, source.line, &source.lines, config.validate(), config.resources())
+            (&source.name, source.line, &source.setting_lines, config.validate(), config.resources())
         });
         let sinks = self.topology.sinks.iter().filter_map(|sink| {
             let config = sink.config.as_ref()?;
@@ -196,7 +196,7 @@ impl TopologyChecker<'_> {
             if let (SinkConfig::Parquet(config), None) = (config, &sink.buffer) {
                 errors.extend(config.validate_unbuffered());
             }
-            Some((&sink.name, sink.line, &sink.lines, errors, config.resources()))
+            Some((&sink.name, sink.line, &sink.setting_lines, errors, config.resources()))
         });
         let mut claimed: Vec<(Resource, &str)> = Vec::new();
         let mut errors = Vec::new();
@@ -255,7 +255,7 @@ impl TopologyChecker<'_> {
                     continue;
                 }
                 downstream.insert(&*next.name);
-                let has_condition = next.lines.contains_key("where") || !next.config.outputs().is_empty();
+                let has_condition = next.setting_lines.contains_key("where") || !next.config.outputs().is_empty();
                 if has_condition || inputs.iter().any(|input| conditional.contains(input.component())) {
                     conditional.insert(&*next.name);
                 }

@@ -78,7 +78,7 @@ impl Topology {
             None if unused.is_empty() => {}
             None => {
                 let name = DETECTOR.into();
-                let lines = SettingLines::new();
+                let setting_lines = SettingLines::new();
                 let inputs = unused;
                 self.sinks.push(SinkEntry {
                     name,
@@ -87,7 +87,7 @@ impl Topology {
                     config: None,
                     buffer: None,
                     recipient: None,
-                    lines,
+                    setting_lines,
                 });
             }
         }

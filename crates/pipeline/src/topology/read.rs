@@ -130,7 +130,7 @@ impl<'t> TopologyParser<'t> {
             "transforms" => None,
             _ => table.remove("buffer").and_then(|value| self.parse_config(name, line, value)),
         };
-        let lines = self.setting_lines(&table);
+        let setting_lines = self.setting_lines(&table);
         let tenant = match section {
             "sources" => table.remove("tenant").and_then(|value| self.parse_tenant(name, value)),
             _ => None,
@@ -147,7 +147,7 @@ impl<'t> TopologyParser<'t> {
                 );
             }
             let inputs = inputs.unwrap_or_default();
-            topology.sinks.push(SinkEntry { name, line, inputs, config: None, buffer, recipient: None, lines });
+            topology.sinks.push(SinkEntry { name, line, inputs, config: None, buffer, recipient: None, setting_lines });
             return;
         }
         let recipient = match section {
@@ -158,18 +158,18 @@ impl<'t> TopologyParser<'t> {
         match section {
             "sources" => {
                 let Some(config) = self.parse_config(&name, line, settings) else { return };
-                topology.sources.push(SourceEntry { name, line, config, buffer, tenant, lines });
+                topology.sources.push(SourceEntry { name, line, config, buffer, tenant, setting_lines });
             }
             "transforms" => {
                 let Some(config) = self.parse_config(&name, line, settings) else { return };
                 let inputs = inputs.unwrap_or_default();
-                topology.transforms.push(TransformEntry { name, line, inputs, config, lines });
+                topology.transforms.push(TransformEntry { name, line, inputs, config, setting_lines });
             }
             _ => {
                 let Some(config) = self.parse_config(&name, line, settings) else { return };
                 let inputs = inputs.unwrap_or_default();
                 let config = Some(config);
-                topology.sinks.push(SinkEntry { name, line, inputs, config, buffer, recipient, lines });
+                topology.sinks.push(SinkEntry { name, line, inputs, config, buffer, recipient, setting_lines });
             }
         }
     }

@@ -69,7 +69,7 @@ pub struct SourceEntry {
     /// The tenant that owns the source's events; `None` for the platform's tenant. A tenant that an event names is
     /// ignored.
     pub tenant: Option<Arc<str>>,
-    pub(crate) lines: SettingLines,
+    pub(crate) setting_lines: SettingLines,
 }
 
 #[derive(Clone, Debug)]
@@ -79,7 +79,7 @@ pub struct TransformEntry {
     pub line: u32,
     pub inputs: Vec<ComponentInput>,
     pub config: TransformConfig,
-    pub(crate) lines: SettingLines,
+    pub(crate) setting_lines: SettingLines,
 }
 
 /// A configured or built-in sink.
@@ -95,7 +95,7 @@ pub struct SinkEntry {
     pub buffer: Option<BufferConfig>,
     /// The recipient of the sink's data, named as in the register of recipients.
     pub recipient: Option<String>,
-    pub(crate) lines: SettingLines,
+    pub(crate) setting_lines: SettingLines,
 }
 
 /// A connection from another component.

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_follow_sigma_semantics() {
+    fn transform_conditions_follow_sigma_semantics() {
         let event = || json!({"user": {"name": "adm-1"}, "severity_id": 4, "src": "10.1.2.3"});
         check("severity_id = [4, 5]", event(), "", true);
         check("'user.name|startswith' = 'ADM'\nseverity_id = 4", event(), "", true);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_condition_is_rejected() {
+    fn invalid_transform_condition_is_rejected() {
         let error_for = |text: &str| toml::from_str::<ConditionConfig>(text).unwrap().compile().unwrap_err();
         assert_eq!(error_for(""), ConditionConfigError::Empty);
         assert_eq!(error_for("x = 1\na = { b = 2 }"), ConditionConfigError::Mixed("x".into()));

@@ -41,7 +41,7 @@ pub struct ExchangeTransform {
     config: ExchangeConfig,
     log_time_parser: TimeParser,
     record_time_parser: TimeParser,
-    calls: ArcSwap<Mutex<join::CallTracker>>,
+    tracker: ArcSwap<Mutex<join::CallTracker>>,
 }
 
 impl ExchangeConfig {
@@ -72,7 +72,7 @@ impl ExchangeConfig {
             config: Self { domains, ..self.clone() },
             log_time_parser,
             record_time_parser,
-            calls: ArcSwap::default(),
+            tracker: ArcSwap::default(),
         })
     }
 
@@ -98,7 +98,7 @@ fn is_call(fields: &Fields) -> bool {
 
 impl Transform for ExchangeTransform {
     fn attach_joiner(&self, joiner: &CallJoiner, name: &str) {
-        self.calls.store(joiner.tracker_for(name));
+        self.tracker.store(joiner.tracker_for(name));
     }
 
     fn preview(&self, record: &mut Record) {
@@ -135,11 +135,11 @@ impl Transform for ExchangeTransform {
             parties::set_parties(&mut fields, &self.config.trunks);
         }
         record.fields = Some(fields);
-        self.calls.load().lock().observe(record);
+        self.tracker.load().lock().observe(record);
     }
 
     fn apply(&self, mut record: Record, out: &mut TransformOutput) {
-        self.calls.load().lock().complete(&mut record);
+        self.tracker.load().lock().apply_join(&mut record);
         if let Some(fields) = &mut record.fields {
             if let Some(start_ms) = fields.get("call.start_ms").and_then(serde_json::Value::as_u64) {
                 call_time::set_start(fields, start_ms, &self.log_time_parser.zone);

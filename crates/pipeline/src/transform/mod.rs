@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn every_listed_type_name_deserialises() {
+    fn every_listed_transform_type_deserialises() {
         for name in TYPE_NAMES {
             let error = toml::from_str::<TransformConfig>(&format!("type = '{name}'\nno_such_key = 1")).unwrap_err();
             assert!(!error.message().contains("unknown variant"), "{name}: {error}");

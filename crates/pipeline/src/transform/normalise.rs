@@ -160,8 +160,8 @@ impl NormaliseTransform {
         let config = &self.config;
         // `find_time_ms` looks for a timestamp under the usual names; the setting `time` replaces its result.
         let input = if config.class.is_some() { mapping_input(config, record) } else { Cow::Borrowed(record.fields()) };
-        let (mut fields, mut time_ms, mut unread) = match config.class {
-            None => normalise_known(record)?,
+        let (mut fields, mut time_ms, mut missing_parts) = match config.class {
+            None => normalise_builtin_format(record)?,
             Some(class) => {
                 (self.remap(class, &input, record), find_time_ms(&input, record.received_ms), MissingParts::default())
             }
@@ -192,8 +192,8 @@ impl NormaliseTransform {
         if config.validate == ValidationMode::DeadLetter {
             schema::validate(&fields)?;
         }
-        unread.time = time_ms.is_none();
-        Ok((fields, unread))
+        missing_parts.time = time_ms.is_none();
+        Ok((fields, missing_parts))
     }
 
     /// Applies `map` and `translate`, and treats the other fields as `unmapped` says.
@@ -250,10 +250,10 @@ fn parse_duration_seconds(text: &str) -> Option<Value> {
 
 /// Normalises a known format as detection does it. Also returns the time, if the event has a readable timestamp, and
 /// which parts could not be read.
-fn normalise_known(record: &Record) -> Result<(Fields, Option<u64>, MissingParts), DeadLetterReason> {
-    let (_, event, unread) = record.to_event()?;
-    let time_ms = (!unread.time).then_some(event.time_ms);
-    Ok((event_fields(event, unread), time_ms, unread))
+fn normalise_builtin_format(record: &Record) -> Result<(Fields, Option<u64>, MissingParts), DeadLetterReason> {
+    let (_, event, missing_parts) = record.to_event()?;
+    let time_ms = (!missing_parts.time).then_some(event.time_ms);
+    Ok((event_fields(event, missing_parts), time_ms, missing_parts))
 }
 
 /// Returns the input of the mapping table: the fields that transforms have set or, if there are none, the fields of the
@@ -264,9 +264,9 @@ fn mapping_input<'a>(config: &NormaliseConfig, record: &'a Record) -> Cow<'a, Fi
     if record.fields.is_some() && missing.is_empty() {
         return Cow::Borrowed(record.fields());
     }
-    let is_wanted = |name: &String| missing.contains(&name) || record.fields.is_none() && !is_generated(name);
+    let is_input_field = |name: &String| missing.contains(&name) || record.fields.is_none() && !is_generated(name);
     let mut fields = record.view().into_owned();
-    fields.retain(|name, _| is_wanted(name));
+    fields.retain(|name, _| is_input_field(name));
     fields.extend(record.fields().clone());
     Cow::Owned(fields)
 }
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn colon_duration_becomes_seconds() {
+    fn normalise_converts_hh_mm_ss_duration_to_seconds() {
         let config = "class = 0\nmap = { 'call.seconds' = 'talk' }";
         let fields = run(config, SourceKind::Syslog, "", Some(json!({"talk": "01:10:02.5"}))).unwrap();
         assert_eq!(fields["call.seconds"], 4_202);
@@ -330,7 +330,7 @@ mod tests {
     "#;
 
     #[test]
-    fn mapping_renames_fields_to_ocsf() {
+    fn normalise_renames_mapped_fields_to_ocsf() {
         let input = json!({"src": "10.0.0.1", "dst": "10.0.0.2", "action": "deny", "at": 1_700_000_000, "rule": "r1"});
         let fields = run(FIREWALL, SourceKind::Syslog, "", Some(input)).unwrap();
         let expected = json!({"class_uid": 4001, "category_uid": 4, "activity_id": 6, "type_uid": 400_106,
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn as_is_preserves_original_field_names() {
+    fn normalise_can_keep_original_field_names() {
         let config = format!("{FIREWALL}unmapped = 'as_is'");
         let input = json!({"src": "10.0.0.1", "action": "deny", "at": 1_700_000_000, "rule": "r1", "type_uid": 0});
         let fields = run(&config, SourceKind::Syslog, "", Some(input)).unwrap();
@@ -354,14 +354,14 @@ mod tests {
     }
 
     #[test]
-    fn untranslated_value_stays_unmapped() {
+    fn normalise_leaves_value_without_translation_unmapped() {
         let input = json!({"src": "10.0.0.1", "action": "quarantine", "at": 1_700_000_000});
         let fields = run(FIREWALL, SourceKind::Syslog, "", Some(input)).unwrap();
         assert_eq!((fields.get("disposition_id"), &fields["unmapped.action"]), (None, &json!("quarantine")));
     }
 
     #[test]
-    fn numeric_attributes_become_numbers() {
+    fn normalise_converts_numeric_ocsf_attributes_to_numbers() {
         let config =
             "class = 4001\nmap = { 'dst_endpoint.port' = 'dpt', 'src_endpoint.ip' = 'src', 'traffic.bytes' = 'n' }";
         let input = json!({"src": "10.0.0.1", "dpt": "22", "n": "many", "id": "7"});
@@ -371,13 +371,13 @@ mod tests {
     }
 
     #[test]
-    fn missing_required_attribute_is_rejected() {
+    fn normalise_rejects_event_lacking_required_ocsf_attribute() {
         let reason = run(FIREWALL, SourceKind::Syslog, "", Some(json!({"at": 1}))).unwrap_err();
         assert_eq!(reason.label(), "not_ocsf");
     }
 
     #[test]
-    fn time_parses_or_falls_back_to_receipt() {
+    fn normalise_parses_timestamp_or_uses_time_of_receipt() {
         let expected_ms = json!(1_781_489_099_000_u64);
         let time = |config: &str, source, raw: &str, fields: Option<Value>| {
             run(config, source, raw, fields).unwrap()["time"].clone()
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn builtin_normalisation_conforms_to_schema() {
+    fn builtin_normalisation_conforms_to_ocsf_schema() {
         let audit = |action: &str, outcome: &str| {
             json!({"time_ms": 5, "region": "eu", "node": "eu-1", "group": 0, "action": action, "outcome": outcome,
                 "tenant": "acme", "user": "ann", "session": "s", "address": "203.0.113.9", "resource": "users/ann"})
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn platform_product_cannot_be_forged() {
+    fn normalise_rejects_holdfast_as_product_name() {
         let config: NormaliseConfig = toml::from_str("class = 0\nproduct = 'holdfast'").unwrap();
         assert!(config.open().is_err());
         let forged = run("", SourceKind::Ndjson, r#"{"product":"holdfast"}"#, None);
@@ -462,14 +462,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_lines_yield_valid_ocsf_or_error(raw in "\\PC*", kind in 0..2_usize) {
+        fn normalising_arbitrary_lines_yields_valid_ocsf_or_error(raw in "\\PC*", kind in 0..2_usize) {
             let kind = [SourceKind::Syslog, SourceKind::Ndjson][kind];
             if let Ok(fields) = run("", kind, &raw, None) {
                 prop_assert_eq!(schema::validate(&fields), Ok(()));
             }
         }
         #[test]
-        fn arbitrary_fields_never_panic(src in ".*", timestamp: i64, action in ".*") {
+        fn normalise_never_panics_on_arbitrary_field_values(src in ".*", timestamp: i64, action in ".*") {
             let _ = run(FIREWALL, SourceKind::Syslog, "", Some(json!({"src": src, "at": timestamp, "action": action})));
         }
     }

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn nested_object_is_lifted_to_top_level() {
+    fn parsing_json_field_lifts_nested_object_to_top_level() {
         let parse = toml::from_str::<ParseConfig>("format = 'json'\nfield = 'inner'").unwrap().open().unwrap();
         let bytes = r#"{"inner":{"a":{"b":1}},"inner2":2}"#.into();
         let raw = events::RawEvent { source: SourceKind::Ndjson, received_ms: 1, position: None, bytes };
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn each_format_becomes_fields() {
+    fn parse_transform_extracts_fields_from_each_format() {
         check("format = 'json'", r#"{"a":{"b":1},"c":["x"]}"#, json!({"a.b": 1, "c": ["x"]}));
         check("format = 'json'\ninto = 'in'", r#"{"a":1}"#, json!({"in.a": 1}));
         let line = "<34>1 2026-06-15T02:04:59Z h app 7 id [e k=\"v\"] hello";
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn excess_fields_are_dropped_and_counted() {
+    fn json_parser_drops_and_counts_excess_fields() {
         let wide: Value = (0..=FIELDS_MAX).map(|n| (format!("k{n}"), json!(n))).collect();
         let mut out = TransformOutput::default();
         let fields = parse_json(&wide.to_string(), &mut out).unwrap();
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_for_other_formats_are_rejected() {
+    fn parse_transform_rejects_settings_that_do_not_fit_format() {
         for invalid in [
             "format = 'json'\npattern = 'x'",
             "format = 'regex'",
@@ -361,7 +361,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(line: Vec<u8>, format in 0..6_usize) {
+        fn parse_transform_never_panics_on_arbitrary_bytes(line: Vec<u8>, format in 0..6_usize) {
             let config = [
                 "format = 'json'", "format = 'syslog'", "format = 'cef'", "format = 'leef'", "format = 'key_value'",
                 "format = 'regex'\npattern = '(?P<a>.)(?P<b>.*)'",
@@ -369,7 +369,7 @@ mod tests {
             let _ = run(config, &line);
         }
         #[test]
-        fn malformed_cef_and_pairs_never_panic(text in "((CEF|LEEF):)?[0-9|\\\\= \"a-z,é]{0,80}") {
+        fn cef_leef_and_key_value_parsers_never_panic(text in "((CEF|LEEF):)?[0-9|\\\\= \"a-z,é]{0,80}") {
             let _ = run("format = 'cef'", text.as_bytes());
             let _ = run("format = 'leef'", text.as_bytes());
             let _ = run("format = 'key_value'", text.as_bytes());

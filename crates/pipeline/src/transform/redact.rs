@@ -156,9 +156,9 @@ impl RedactTransform {
             Err(_) if self.has_listed_fields() => Err(DeadLetterReason::NotParsed),
             Err(_) => Ok(None),
             // The original may have values that did not fit into the view.
-            Ok((_, event, unread)) => {
-                let view = event_fields(event, unread);
-                Ok((is_masked || unread.field || !is_unchanged(&view)).then_some(view))
+            Ok((_, event, missing_parts)) => {
+                let view = event_fields(event, missing_parts);
+                Ok((is_masked || missing_parts.field || !is_unchanged(&view)).then_some(view))
             }
         }
     }
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn cards_are_detected_by_check_digit() {
+    fn card_numbers_are_detected_by_check_digit() {
         check("paid with 4111 1111 1111 1111 today", "paid with [card …1111] today");
         check("pan=4111-1111-1111-1111;", "pan=[card …1111];");
         check("5500005555555559 and 340000000000009", "[card …5559] and [card …0009]");
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_masked_in_all_value_types() {
+    fn redact_masks_patterns_in_strings_numbers_and_lists() {
         let config = "patterns = ['card_number', 'e_mail', 'tok_\\w+']";
         let line = run(config, record(None, "ann@example.org paid 4111111111111111 tok_abc"));
         assert_eq!(line.raw, "[redacted] paid [card …1111] [redacted]");
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn secret_is_removed_throughout_unparsed_event() {
+    fn redact_removes_every_copy_of_secret_from_unparsed_event() {
         let failed = "<38>Jun 15 02:04:59 web1 sshd[812]: Failed password for s3cret from 203.0.113.9 port 4022 ssh2";
         for (config, source, raw) in [
             (
@@ -408,14 +408,14 @@ mod tests {
     }
 
     #[test]
-    fn removed_field_does_not_reappear_from_message() {
+    fn redacted_field_does_not_reappear_from_json_message() {
         let parsed = json!({"message": r#"{"password":"s3cret"}"#, "password": "s3cret"});
         let event = run("remove = ['password']", record(Some(parsed), "")).to_event().unwrap().1;
         assert!(!format!("{event:?}").contains("cret"));
     }
 
     #[test]
-    fn secret_is_removed_from_derived_fields() {
+    fn redact_removes_secret_from_derived_fields() {
         let request =
             r#"203.0.113.9 - - [15/Jun/2026:04:04:59 +0200] "GET /a?b=c&password=s3cret HTTP/1.1" 200 1 "-" "-""#;
         let hexadecimal = hex::encode_upper("db\0--password=s3cret");
@@ -428,13 +428,13 @@ mod tests {
     }
 
     #[test]
-    fn event_without_secrets_is_unchanged() {
+    fn redact_leaves_event_without_secrets_unchanged() {
         let line = record(None, "<14>app: started");
         assert_eq!(run("mask = ['password']\npatterns = ['e_mail']", line.clone()), line);
     }
 
     #[test]
-    fn unparsable_event_is_rejected_instead_of_leaked() {
+    fn redact_rejects_unparsable_event_instead_of_leaking_it() {
         let redact = toml::from_str::<RedactConfig>("remove = ['a']").unwrap().open(Path::new(".")).unwrap();
         let mut out = TransformOutput::default();
         redact.apply(Record { source: SourceKind::Ndjson, ..record(None, "{\"a\":1") }, &mut out);
@@ -443,7 +443,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn cards_are_masked_in_any_grouping(mut digits in proptest::collection::vec(0..10_u8, 15), is_grouped in any::<bool>(), before in "[^0-9+]{0,5}", after in "[^0-9]{0,5}") {
+        fn card_numbers_are_masked_with_or_without_spaces(mut digits in proptest::collection::vec(0..10_u8, 15), is_grouped in any::<bool>(), before in "[^0-9+]{0,5}", after in "[^0-9]{0,5}") {
             digits[0] = 4;
             let check = (0..10).find(|check| is_luhn_valid(&[digits.as_slice(), &[*check]].concat())).unwrap();
             digits.push(check);
@@ -453,7 +453,7 @@ mod tests {
             prop_assert!(masked.is_some_and(|masked| !masked.contains(&written)));
         }
         #[test]
-        fn arbitrary_text_never_panics(text in "[0-9 \\-é]{0,60}") {
+        fn card_masking_never_panics_on_arbitrary_text(text in "[0-9 \\-é]{0,60}") {
             let _ = mask_cards(&text);
         }
     }

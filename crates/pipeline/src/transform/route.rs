@@ -93,7 +93,7 @@ mod tests {
     use events::SourceKind;
 
     #[test]
-    fn record_goes_to_matching_outputs_or_unmatched() {
+    fn route_sends_record_to_matching_outputs_or_unmatched() {
         let text = "ways.low = { n = [1, 2] }\nways.even = { n = [2, 4] }";
         let config: RouteConfig = toml::from_str(text).unwrap();
         assert_eq!(config.outputs(), ["even".into(), "low".into(), UNMATCHED.into()]);

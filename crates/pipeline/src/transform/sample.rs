@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn configured_share_of_keys_passes() {
+    fn sampling_passes_configured_share_of_keys() {
         let sample = one_in_ten();
         let count = (0..10_000).filter(|user| passes(&sample, &format!("user-{user}"), 1)).count();
         assert!((850..1_150).contains(&count), "{count} of 10000");
@@ -93,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sampling_is_deterministic_and_honours_keep(user in "\\PC{0,8}", severity in 0..7_u64) {
+        fn sampling_is_deterministic_and_honours_keep_condition(user in "\\PC{0,8}", severity in 0..7_u64) {
             let sample = one_in_ten();
             let passed = passes(&sample, &user, severity);
             prop_assert_eq!(passed, passes(&one_in_ten(), &user, severity));

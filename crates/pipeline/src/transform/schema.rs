@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn event_must_satisfy_its_class() {
+    fn ocsf_validation_enforces_requirements_of_event_class() {
         check(|_| {}, None);
         for attribute in ["class_uid", "category_uid", "activity_id", "type_uid", "severity_id", "time"] {
             check(|fields| drop(fields.remove(attribute)), Some(attribute));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn extensions_and_later_versions_are_accepted() {
+    fn ocsf_validation_accepts_extensions_and_later_versions() {
         let registry = [("class_uid", 201_001), ("category_uid", 1), ("type_uid", 20_100_101)];
         check(|fields| fields.extend(registry.map(|(name, number)| (name.to_owned(), json!(number)))), None);
         let change = |version: &'static str| {
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_name_prefix_is_not_attribute() {
+    fn similarly_named_field_does_not_satisfy_required_ocsf_attribute() {
         check(
             |fields| {
                 fields.remove("user.name");
@@ -234,7 +234,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_numbers_never_panic(class: u64, activity: u64, category: u64) {
+        fn ocsf_validation_never_panics_on_arbitrary_numbers(class: u64, activity: u64, category: u64) {
             let mut fields = login_event();
             fields.extend([("class_uid", class), ("activity_id", activity), ("category_uid", category)]
                 .map(|(name, number)| (name.to_owned(), json!(number))));

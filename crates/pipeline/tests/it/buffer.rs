@@ -39,7 +39,7 @@ fn segment_paths(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn closed_segment_is_deleted_once_confirmed() {
+fn buffer_deletes_closed_segment_once_its_records_are_confirmed() {
     let folder = tempfile::tempdir().unwrap();
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();
     let is_stored = || segment_paths(folder.path()).iter().any(|path| std::fs::read(path).unwrap().ends_with(b"Ann"));
@@ -53,7 +53,7 @@ fn closed_segment_is_deleted_once_confirmed() {
 }
 
 #[test]
-fn confirmed_records_are_skipped_and_freed() {
+fn buffer_skips_confirmed_records_and_frees_their_space() {
     let folder = tempfile::tempdir().unwrap();
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();
     let record = vec![7; 10_000];
@@ -85,7 +85,7 @@ fn confirmed_records_are_skipped_and_freed() {
 }
 
 #[test]
-fn rewind_rereads_unconfirmed_records() {
+fn rewound_buffer_rereads_unconfirmed_records() {
     let folder = tempfile::tempdir().unwrap();
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();
     for number in 0..3_u8 {
@@ -99,7 +99,7 @@ fn rewind_rereads_unconfirmed_records() {
 }
 
 #[test]
-fn damaged_cursor_rereads_all_records() {
+fn buffer_with_damaged_cursor_rereads_all_records() {
     let folder = tempfile::tempdir().unwrap();
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();
     append_one(&mut buffer, b"one").unwrap();
@@ -134,7 +134,7 @@ proptest! {
     /// Truncates the last file at random bytes. Every unconfirmed record before the cut must be read in order, no
     /// confirmed record again, and nothing that was not appended.
     #[test]
-    fn crash_loses_only_records_after_cut(actions in proptest::collection::vec(arbitrary_action(), 1..60)) {
+    fn truncated_buffer_file_loses_only_records_after_truncation(actions in proptest::collection::vec(arbitrary_action(), 1..60)) {
         let folder = tempfile::tempdir().unwrap();
         let mut buffer = Buffer::open(folder.path(), config()).unwrap();
         // The records that must still exist with their sequence numbers, oldest first.
@@ -192,7 +192,7 @@ proptest! {
     /// Damages random bytes in random files. Only appended records may be read, in order. All undamaged records must be
     /// read, the missing ones reported, and reading must end.
     #[test]
-    fn damage_loses_only_affected_records_and_is_reported(
+    fn damaged_buffer_loses_only_affected_records_and_reports_them(
         sizes in proptest::collection::vec(0..20_000_usize, 1..80),
         damage in proptest::collection::vec((any::<proptest::sample::Index>(), any::<proptest::sample::Index>(), 1..=255_u8), 1..6),
     ) {

@@ -132,7 +132,7 @@ fn neutral_plans(address: &str) -> Vec<Plan> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4))]
     #[test]
-    fn message_yields_same_event_in_every_carrier(user in "[a-z][a-z0-9._]{2,10}[0-9]", host in 1..255_u8) {
+    fn message_yields_same_event_from_every_log_shipper_format(user in "[a-z][a-z0-9._]{2,10}[0-9]", host in 1..255_u8) {
         let address = format!("203.0.113.{host}");
         let plans = neutral_plans(&format!("203.0.113.{host}"));
         for (program, message, status) in MESSAGES {

@@ -53,7 +53,7 @@ fn check_finding(notification: &Notification, class_uid: u64, activity_id: u64) 
 }
 
 #[test]
-fn alert_becomes_detection_finding() {
+fn alert_converts_to_ocsf_detection_finding() {
     let notification = Notification::from_alert(&alert());
     let body = check_finding(&notification, 2004, 1);
     assert_eq!((notification.topic, notification.clone()), (Topic::Alert, Notification::from_alert(&alert())));
@@ -62,7 +62,7 @@ fn alert_becomes_detection_finding() {
 }
 
 #[test]
-fn incident_changes_become_findings_with_unique_keys() {
+fn incident_changes_convert_to_ocsf_findings_with_unique_keys() {
     let mut engine = IncidentEngine::new(EngineOptions::default());
     let mut notifications = Vec::new();
     let mut step = |input: IncidentInput| {
@@ -98,7 +98,7 @@ fn incident_changes_become_findings_with_unique_keys() {
 }
 
 #[test]
-fn further_alert_is_notable_only_if_severity_rises() {
+fn alert_joining_incident_is_notable_only_if_severity_rises() {
     let mut engine = IncidentEngine::new(EngineOptions::default());
     let mut step = |input: IncidentInput| {
         let mut effects = Vec::new();

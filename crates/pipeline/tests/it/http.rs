@@ -36,7 +36,7 @@ impl RunningHttpSource {
             shutdown: Default::default(),
             clock: clock(),
             folder: folder.path().to_owned(),
-            files: FileCipher::plain(),
+            cipher: FileCipher::plain(),
             counters: Arc::default(),
         };
         let source = config.open("http", &ctx).await.unwrap();
@@ -80,7 +80,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 
 // Invariant (input): An invalid line does not affect the others.
 #[tokio::test]
-async fn invalid_lines_are_reported_and_valid_accepted() {
+async fn http_source_reports_invalid_lines_and_accepts_valid_ones() {
     let authority = TestAuthority::new();
     let mut source = RunningHttpSource::start("").await;
     let url = format!("http://{}/v1/events", source.address);
@@ -108,7 +108,7 @@ async fn invalid_lines_are_reported_and_valid_accepted() {
 }
 
 #[tokio::test]
-async fn retried_request_deduplicates_but_equal_lines_count() {
+async fn http_source_deduplicates_retried_request_but_not_equal_lines() {
     let authority = TestAuthority::new();
     let mut source = RunningHttpSource::start("").await;
     let url = format!("http://{}/v1/events", source.address);
@@ -140,7 +140,7 @@ async fn retried_request_deduplicates_but_equal_lines_count() {
 }
 
 #[tokio::test]
-async fn token_and_client_certificate_are_required() {
+async fn http_source_requires_token_and_client_certificate() {
     let authority = TestAuthority::new();
     let files = authority.server_tls(true);
     std::fs::write(authority.path("token"), format!("{TOKEN}\n")).unwrap();
@@ -170,7 +170,7 @@ async fn token_and_client_certificate_are_required() {
 }
 
 #[tokio::test]
-async fn invalid_request_returns_error_and_ingests_nothing() {
+async fn http_source_rejects_invalid_request_and_ingests_nothing() {
     let authority = TestAuthority::new();
     let mut source = RunningHttpSource::start("").await;
     let url = |path: &str| format!("http://{}{path}", source.address);
@@ -194,7 +194,7 @@ async fn invalid_request_returns_error_and_ingests_nothing() {
 }
 
 #[tokio::test]
-async fn connections_per_peer_are_limited() {
+async fn http_source_limits_connections_per_peer() {
     let source = RunningHttpSource::start("peer_connections_max = 2").await;
     let mut peers = Vec::new();
     for _ in 0..3 {
@@ -210,7 +210,7 @@ async fn connections_per_peer_are_limited() {
 }
 
 #[test]
-fn invalid_http_settings_name_their_key() {
+fn http_source_config_errors_name_the_setting() {
     for (settings, field) in [
         ("address = '0.0.0.0:1'\ntoken = 't'", "token"),
         ("address = '127.0.0.1:1'\nbody_size_bytes_max = 1", "body_size_bytes_max"),
@@ -278,7 +278,7 @@ async fn hec_returns_splunk_codes_and_acknowledgements() {
 }
 
 #[tokio::test]
-async fn bulk_request_returns_result_per_item() {
+async fn elasticsearch_bulk_request_returns_result_per_item() {
     let (mut source, client) = start_with_token(&TestAuthority::new()).await;
     let base = format!("http://{}", source.address);
     let authorised_request =
@@ -325,7 +325,7 @@ async fn bulk_request_returns_result_per_item() {
 }
 
 #[tokio::test]
-async fn retried_shipper_request_counts_once() {
+async fn retried_splunk_or_elasticsearch_request_gets_same_event_ids() {
     let mut source = RunningHttpSource::start("").await;
     let client = client(&TestAuthority::new(), false);
     let base = format!("http://{}", source.address);
@@ -345,7 +345,7 @@ async fn retried_shipper_request_counts_once() {
 }
 
 #[tokio::test]
-async fn by_key_treats_keyless_requests_as_distinct() {
+async fn deduplication_by_key_treats_requests_without_key_as_distinct() {
     let authority = TestAuthority::new();
     let mut source = RunningHttpSource::start("retries = 'by_key'").await;
     let mut ids = Vec::new();

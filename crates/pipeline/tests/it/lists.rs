@@ -57,7 +57,7 @@ fn gzip(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn plain_list_marks_listed_values() {
+fn enrich_flags_values_found_in_plain_list() {
     for content in [
         "; Spamhaus DROP List\n; Expires: never\n198.51.100.0/24 ; SBL1\n203.0.113.0/25 ; SBL2\n",
         "#\n# a netset, 2 entries\n#\n198.51.100.1\r\n\r\n203.0.113.9 # seen twice\r\n203.0.113.9\r\n",
@@ -79,7 +79,7 @@ fn plain_list_marks_listed_values() {
 }
 
 #[test]
-fn header_comes_from_comment_or_settings() {
+fn lookup_list_header_may_come_from_comment_or_settings() {
     let feed = "####\n# Some \"feed\n#\n# \"id\",\"ioc\",\"tags\"\n\"1\", \"203.0.113.9:443\", \"a,b\"\n\
                 \"2\", \"203.0.113.9:80\", \"c\"\n# Number of entries: 2\n";
     let commented = topology_with_list("l.csv", feed, "key = 'ioc'\nmatches = 'network'");
@@ -93,7 +93,7 @@ fn header_comes_from_comment_or_settings() {
 }
 
 #[test]
-fn longest_prefix_determines_rate() {
+fn longest_phone_prefix_determines_call_rate() {
     let deck = "Prefix;per_minute;risk\n1;0,01;low\n+1 876;0,25;high\n0053;0,9;high\n";
     let rates = topology_with_list("l.csv", deck, "key = 'prefix'\nmatches = 'prefix'");
     for number in ["+1 (876) 555-0100", "0018765550100", "18765550100", "sip:+18765550100@trunk.example"] {
@@ -131,7 +131,7 @@ fn sample_mmdb() -> Vec<u8> {
 }
 
 #[test]
-fn countries_come_from_ranges_and_databases() {
+fn country_lookup_reads_range_files_and_maxmind_databases() {
     let folder = tempfile::tempdir().unwrap();
     for (name, content) in [
         ("geoip", b"# Tor\n16777216,16777471,AU\n3405803776,3405804031,??\n".to_vec()),
@@ -151,7 +151,7 @@ fn countries_come_from_ranges_and_databases() {
 }
 
 #[test]
-fn unknown_database_column_is_rejected() {
+fn unknown_maxmind_database_column_is_rejected() {
     let known = topology_with_list("l.mmdb", sample_mmdb(), "columns = ['country.iso_code', 'listed']");
     assert_eq!(look_up(&known, "1.0.0.7:5060"), json!({"country.iso_code": "AU", "listed": true}));
     let folder = tempfile::tempdir().unwrap();
@@ -163,7 +163,7 @@ fn unknown_database_column_is_rejected() {
 }
 
 #[test]
-fn lookup_uses_normalised_fields_and_ignores_forgery() {
+fn enrich_looks_up_normalised_field_and_drops_forged_results() {
     let topology = topology_with_list("l.txt", "203.0.113.9\n", "field = 'src_endpoint.ip'\nmatches = 'network'");
     let line = |address: &str| {
         let line =
@@ -176,7 +176,7 @@ fn lookup_uses_normalised_fields_and_ignores_forgery() {
 }
 
 #[test]
-fn last_good_list_survives_bad_download_and_restart() {
+fn last_good_lookup_list_survives_bad_download_and_restart() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("l.txt");
     let text = topology_text("l.txt", MATCH_NETWORK);
@@ -213,7 +213,7 @@ fn last_good_list_survives_bad_download_and_restart() {
 }
 
 #[test]
-fn missing_list_fails_if_redaction_depends_on_it() {
+fn missing_lookup_list_is_error_if_redaction_depends_on_it() {
     let folder = tempfile::tempdir().unwrap();
     let redact =
         "[transforms.hide]\ntype = 'redact'\ninputs = ['add']\nmask = ['a']\nwhere = { 'list.listed' = true }\n";

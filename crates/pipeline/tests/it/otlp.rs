@@ -80,7 +80,7 @@ impl RunningOtlpSource {
             shutdown: Default::default(),
             clock: clock(),
             folder: folder.path().to_owned(),
-            files: FileCipher::plain(),
+            cipher: FileCipher::plain(),
             counters: Arc::default(),
         };
         let source = config.open("otlp", &ctx).await.unwrap();
@@ -119,7 +119,7 @@ async fn grpc_client(source: &RunningOtlpSource) -> LogsServiceClient<Channel> {
 }
 
 #[tokio::test]
-async fn grpc_succeeds_only_once_records_are_durable() {
+async fn otlp_grpc_succeeds_only_once_records_are_durable() {
     let mut source = RunningOtlpSource::start(None).await;
     let mut client = grpc_client(&source).await.send_compressed(CompressionEncoding::Gzip);
     for is_durable in [true, false] {
@@ -146,7 +146,7 @@ async fn grpc_succeeds_only_once_records_are_durable() {
 }
 
 #[tokio::test]
-async fn grpc_rejects_oversized_requests() {
+async fn otlp_grpc_rejects_oversized_requests() {
     let mut source = RunningOtlpSource::start(None).await;
     let large = "x".repeat(2 * BODY_BYTES_MAX);
     let plain = grpc_client(&source).await.export(request(&[&large])).await.unwrap_err();
@@ -163,7 +163,7 @@ async fn grpc_rejects_oversized_requests() {
 }
 
 #[tokio::test]
-async fn retried_request_gets_same_event_ids() {
+async fn retried_otlp_request_gets_same_event_ids() {
     let mut source = RunningOtlpSource::start(None).await;
     let mut client = grpc_client(&source).await;
     let mut ids = Vec::new();
@@ -181,7 +181,7 @@ async fn retried_request_gets_same_event_ids() {
 }
 
 #[tokio::test]
-async fn http_accepts_protobuf_and_json_over_tls() {
+async fn otlp_http_accepts_protobuf_and_json_over_tls() {
     let authority = TestAuthority::new();
     let mut source = RunningOtlpSource::start(Some(&authority)).await;
     let client = reqwest::Client::builder().tls_backend_preconfigured(authority.client_tls(false).load().unwrap());
@@ -212,7 +212,7 @@ async fn http_accepts_protobuf_and_json_over_tls() {
 }
 
 #[tokio::test]
-async fn http_returns_status_for_each_error() {
+async fn otlp_http_returns_matching_status_for_each_error() {
     let authority = TestAuthority::new();
     let mut source = RunningOtlpSource::start(Some(&authority)).await;
     let client = reqwest::Client::builder().tls_backend_preconfigured(authority.client_tls(false).load().unwrap());
@@ -267,7 +267,7 @@ async fn time_until_closed(address: SocketAddr, sent: &[u8]) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connection_without_request_times_out() {
+async fn otlp_connection_without_request_times_out() {
     let source = RunningOtlpSource::start(None).await;
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     for address in [source.grpc, source.http] {
@@ -280,7 +280,7 @@ async fn connection_without_request_times_out() {
 }
 
 #[tokio::test]
-async fn stalled_bodies_do_not_block_other_clients() {
+async fn stalled_otlp_requests_do_not_block_other_clients() {
     let mut source = RunningOtlpSource::start(None).await;
     // Many requests whose bodies never arrive completely.
     let mut slow = Vec::new();

@@ -71,7 +71,7 @@ fn text(text: &str) -> Field {
 }
 
 #[tokio::test]
-async fn events_are_acknowledged_after_file_is_written() {
+async fn parquet_sink_acknowledges_events_after_writing_file() {
     let folder = tempfile::tempdir().unwrap();
     let mut fixture =
         ParquetFixture::start(folder.path(), "folder = 'lake'\nraw = true\nroll_events = 4\nroll_seconds = 15").await;
@@ -103,7 +103,7 @@ async fn events_are_acknowledged_after_file_is_written() {
 }
 
 #[tokio::test]
-async fn batch_flushes_on_timeout_and_drops_filtered() {
+async fn parquet_sink_flushes_on_timeout_and_omits_filtered_events() {
     let folder = tempfile::tempdir().unwrap();
     let settings = "folder = 'lake'\nroll_seconds = 1\nwants = { tenants = ['acme'] }";
     let mut fixture = ParquetFixture::start(folder.path(), settings).await;
@@ -115,7 +115,7 @@ async fn batch_flushes_on_timeout_and_drops_filtered() {
 }
 
 #[tokio::test]
-async fn buffered_events_survive_restart_and_write_once() {
+async fn parquet_sink_writes_buffered_events_once_after_restart() {
     let folder = tempfile::tempdir().unwrap();
     let settings = |events: usize| {
         format!("folder = 'lake'\nroll_events = {events}\nroll_seconds = 3600\nbuffer = {{ max_bytes = 1048576 }}")
@@ -144,7 +144,7 @@ async fn buffered_events_survive_restart_and_write_once() {
 }
 
 #[tokio::test]
-async fn bucket_upload_retries_same_object() {
+async fn failed_parquet_upload_is_retried_with_same_object() {
     let authority = TestAuthority::new();
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(authority.path("id"), "KEYID\n").unwrap();
@@ -225,7 +225,7 @@ async fn checksum_header_is_dropped_when_bucket_rejects_it() {
 }
 
 #[test]
-fn invalid_parquet_settings_name_their_key() {
+fn parquet_sink_config_errors_name_the_setting() {
     let bucket =
         |extra: &str| format!("bucket = {{ url = 'https://s3.example/soc', key_id = 'i', key_secret = 's' {extra} }}");
     for (settings, field) in [
@@ -259,7 +259,7 @@ fn invalid_parquet_settings_name_their_key() {
 }
 
 #[tokio::test]
-async fn blocked_events_use_reloaded_settings() {
+async fn failing_parquet_sink_retries_with_reloaded_settings() {
     let folder = tempfile::tempdir().unwrap();
     let settings = |name: &str| format!("folder = '{name}'\nroll_events = 1\nroll_seconds = 15");
     let mut fixture = ParquetFixture::start(folder.path(), &settings("blocked")).await;

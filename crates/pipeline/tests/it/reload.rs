@@ -50,7 +50,7 @@ fn sink_toml(inputs: &str) -> String {
 }
 
 #[tokio::test]
-async fn connection_survives_successful_and_failed_reloads() {
+async fn syslog_connection_survives_successful_and_failed_reloads() {
     let folder = tempfile::tempdir().unwrap();
     let read = |parts: &[&str]| feed::valid_topology(folder.path(), &parts.concat());
     let lines = listener_toml("lines", "127.0.0.1:0");
@@ -114,7 +114,7 @@ async fn is_token_accepted(address: std::net::SocketAddr, token: &str) -> bool {
 }
 
 #[tokio::test]
-async fn reload_applies_new_token_only_if_valid() {
+async fn reload_applies_new_http_source_token_only_if_valid() {
     let folder = tempfile::tempdir().unwrap();
     let old = "the-old-token-of-the-test";
     let new = "the-new-token-of-the-test";
@@ -176,7 +176,7 @@ async fn reconfigured_listener_loses_no_lines() {
 }
 
 #[tokio::test]
-async fn call_state_survives_reload_and_restart() {
+async fn phone_call_join_state_survives_reload_and_restart() {
     let record = |to: &str, channel: &str, callee: &str| {
         format!(
             r#""","03023122001","{to}","x","","{channel}","{callee}","Dial","PJSIP/{to}@voipco","2026-06-15 07:59:56","2026-06-15 08:00:00","2026-06-15 08:05:00",304,300,"ANSWERED","DOCUMENTATION""#

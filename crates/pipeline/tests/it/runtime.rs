@@ -210,7 +210,7 @@ inputs = ['json']
 ";
 
 #[tokio::test]
-async fn batch_is_acknowledged_after_all_sinks() {
+async fn batch_is_acknowledged_only_after_all_sinks_accept_it() {
     let folder = tempfile::tempdir().unwrap();
     let fixture = start(folder.path(), TWO_SINKS).await;
     *fixture.outside.is_closed.lock() = true;
@@ -229,7 +229,7 @@ async fn batch_is_acknowledged_after_all_sinks() {
 
 // Invariant (detection): Events held by a failed sink are not acknowledged.
 #[tokio::test]
-async fn panicked_sink_restarts_without_acknowledging() {
+async fn panicked_sink_restarts_without_acknowledging_its_batch() {
     let folder = tempfile::tempdir().unwrap();
     let fixture = start(folder.path(), TWO_SINKS).await;
     *fixture.outside.panics_next.lock() = true;
@@ -246,7 +246,7 @@ async fn panicked_sink_restarts_without_acknowledging() {
 }
 
 #[tokio::test]
-async fn panicked_sink_redelivers_from_buffer() {
+async fn panicked_sink_gets_events_again_from_disk_buffer() {
     let folder = tempfile::tempdir().unwrap();
     let text =
         "[sinks.copy]\ntype = 'directory'\nfolder = 'copy'\ninputs = ['audit']\nbuffer = { max_bytes = 1048576 }\n";
@@ -339,7 +339,7 @@ async fn buffered_events_are_acknowledged_and_survive_restart() {
 }
 
 #[tokio::test]
-async fn stop_drains_batches_in_flight() {
+async fn stopping_pipeline_drains_batches_in_flight() {
     let folder = tempfile::tempdir().unwrap();
     let fixture = start(folder.path(), TWO_SINKS).await;
     let ack = fixture.send(&[r#"{"n":1}"#]).await;
@@ -356,7 +356,7 @@ async fn stop_drains_batches_in_flight() {
 }
 
 #[tokio::test]
-async fn followed_file_resumes_after_restart() {
+async fn file_source_resumes_after_pipeline_restart() {
     let folder = tempfile::tempdir().unwrap();
     let text = "[sources.lines]\ntype = 'file'\npaths = ['in.log']\nformat = 'ndjson'\npoll_milliseconds = 10\n";
     std::fs::write(folder.path().join("in.log"), "{\"n\":1}\n{\"n\":2}\n").unwrap();
@@ -404,7 +404,7 @@ buffer = { max_bytes = 16777216 }
 ";
 
 #[tokio::test]
-async fn merging_paths_lose_nothing_and_deduplicate_rereads() {
+async fn converging_pipeline_paths_neither_lose_nor_duplicate_reread_events() {
     const EVENTS: usize = 2_000;
     let folder = tempfile::tempdir().unwrap();
     let lines: String = (0..EVENTS)
@@ -449,7 +449,7 @@ async fn invalid_event_becomes_detector_dead_letter() {
 
 // Invariant (tenants): A sink for one tenant receives nothing of others.
 #[tokio::test]
-async fn filtered_sink_receives_only_its_tenant() {
+async fn sink_with_tenant_filter_receives_only_that_tenants_events() {
     let folder = tempfile::tempdir().unwrap();
     let text = "
 [sinks.outside]
@@ -484,7 +484,7 @@ inputs = ['audit']
 }
 
 #[tokio::test]
-async fn audit_entry_retains_owner_after_redaction() {
+async fn audit_entry_keeps_owning_tenant_after_redaction() {
     let folder = tempfile::tempdir().unwrap();
     let text = "
 [transforms.json]

@@ -71,7 +71,7 @@ async fn start_webhook_with_timeout(
 }
 
 #[tokio::test]
-async fn webhook_signs_and_retries_with_same_key() {
+async fn webhook_signs_requests_and_retries_with_same_idempotency_key() {
     let authority = TestAuthority::new();
     let script = [MockAction::Respond(503, vec![]), MockAction::HangUp, MockAction::Respond(429, vec![])];
     let (receiver, sink) = start_webhook(&authority, script.to_vec()).await;
@@ -99,7 +99,7 @@ async fn webhook_signs_and_retries_with_same_key() {
 }
 
 #[tokio::test]
-async fn webhook_timeout_retries_with_same_key() {
+async fn timed_out_webhook_is_retried_with_same_idempotency_key() {
     let authority = TestAuthority::new();
     // No request gets a response. There may be many attempts, because a slow handshake uses up the time limit.
     let (receiver, sink) = start_webhook_with_timeout(&authority, vec![MockAction::Stall; 1_000], 1).await;
@@ -129,7 +129,7 @@ async fn webhook_retries_conflicts_and_honours_retry_after() {
 }
 
 #[tokio::test]
-async fn idempotency_key_can_be_quoted() {
+async fn webhook_idempotency_key_can_be_quoted() {
     let authority = TestAuthority::new();
     let receiver = MockHttpServer::start(&authority, vec![]).await;
     std::fs::write(authority.path("secret"), SECRET).unwrap();
@@ -169,7 +169,7 @@ async fn webhook_drops_invalid_requests_and_ignores_redirects() {
 }
 
 #[tokio::test]
-async fn untrusted_server_receives_nothing() {
+async fn webhook_sends_nothing_to_untrusted_server() {
     let authority = TestAuthority::new();
     let other = TestAuthority::new();
     let (receiver, _) = start_webhook(&authority, vec![]).await;
@@ -185,7 +185,7 @@ async fn untrusted_server_receives_nothing() {
 }
 
 #[tokio::test]
-async fn syslog_uses_tls_and_reconnects() {
+async fn syslog_sink_uses_tls_and_reconnects() {
     let authority = TestAuthority::new();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let sink = open_sink(&format!(
@@ -319,7 +319,7 @@ async fn wrong_smtp_password_is_temporary_error() {
 }
 
 #[tokio::test]
-async fn otlp_does_not_retry_partial_success() {
+async fn otlp_sink_does_not_retry_partial_success() {
     let authority = TestAuthority::new();
     let partial = |count: i64| {
         let error_message = "too old".to_owned();
@@ -356,7 +356,7 @@ async fn otlp_does_not_retry_partial_success() {
 }
 
 #[tokio::test]
-async fn directory_sink_groups_by_topic_and_day() {
+async fn directory_sink_writes_files_per_topic_and_day() {
     let folder = tempfile::tempdir().unwrap();
     let filter = "wants = { topics = ['incident', 'event'], severity_min = 'medium', tenants = ['acme'] }";
     let sink = open_sink(&format!("type = 'directory'\nfolder = '{}'\n{filter}", folder.path().display()));
@@ -379,7 +379,7 @@ async fn directory_sink_groups_by_topic_and_day() {
 }
 
 #[test]
-fn invalid_sink_settings_name_their_key() {
+fn sink_config_errors_name_the_setting() {
     let check = |config: &str, field: &str| {
         let config: SinkConfig = toml::from_str(config).unwrap();
         let errors = config.validate();
@@ -442,7 +442,7 @@ async fn webhook_secrets_never_appear_in_errors() {
 }
 
 #[tokio::test]
-async fn proxy_sees_login_but_not_request() {
+async fn webhook_proxy_sees_proxy_login_but_not_request() {
     let authority = TestAuthority::new();
     let (receiver, _) = start_webhook(&authority, vec![]).await;
     let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -474,7 +474,7 @@ async fn proxy_sees_login_but_not_request() {
 }
 
 #[tokio::test]
-async fn account_error_retries_mail_with_new_token() {
+async fn mail_is_retried_with_new_oauth_token_after_account_error() {
     let authority = TestAuthority::new();
     let token =
         |name: &str| MockAction::Respond(200, format!(r#"{{"access_token":"{name}","expires_in":3599}}"#).into_bytes());
@@ -518,7 +518,7 @@ async fn account_error_retries_mail_with_new_token() {
 }
 
 #[tokio::test]
-async fn only_mail_or_recipient_errors_are_permanent() {
+async fn only_smtp_errors_about_message_or_recipient_are_permanent() {
     let authority = TestAuthority::new();
     for (reply, expected) in [
         ("554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException", "temporary error: "),

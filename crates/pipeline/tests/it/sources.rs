@@ -97,7 +97,7 @@ async fn syslog_tls_accepts_only_trusted_clients() {
 }
 
 #[tokio::test]
-async fn stalled_handshake_does_not_block_others() {
+async fn stalled_tls_handshake_does_not_block_other_clients() {
     let authority = TestAuthority::new();
     let (out, mut events) = event_channel();
     let files = authority.server_tls(false);
@@ -112,7 +112,7 @@ async fn stalled_handshake_does_not_block_others() {
 }
 
 #[tokio::test]
-async fn certificate_reloads_only_when_valid() {
+async fn listener_reloads_certificate_only_when_valid() {
     let authority = TestAuthority::new();
     let (out, _events) = event_channel();
     let files = authority.server_tls(false);
@@ -140,7 +140,7 @@ async fn certificate_reloads_only_when_valid() {
 }
 
 #[tokio::test]
-async fn idle_timeout_closes_connection_and_flushes_line() {
+async fn syslog_idle_timeout_closes_connection_and_flushes_partial_line() {
     let (out, mut events) = event_channel();
     let idle_timeout = Duration::from_millis(50);
     let source = SyslogTcp::bind("tcp", ANY_PORT.parse().unwrap(), None, idle_timeout, clock()).await.unwrap();
@@ -169,7 +169,7 @@ impl model::time::Clock for SettableClock {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_connection_is_evicted_only_when_full() {
+async fn idle_connection_is_evicted_only_when_listener_is_full() {
     let (out, mut events) = event_channel();
     let clock = Arc::new(SettableClock(AtomicU64::new(1)));
     let source = SyslogTcp::bind("tcp", ANY_PORT.parse().unwrap(), None, Duration::MAX, clock.clone()).await.unwrap();
@@ -195,7 +195,7 @@ async fn idle_connection_is_evicted_only_when_full() {
 }
 
 #[tokio::test]
-async fn repeated_message_expands_in_sender_stream() {
+async fn syslog_repeat_message_expands_to_separate_events() {
     let folder = tempfile::tempdir().unwrap();
     for mode in ["udp", "tcp"] {
         let source =
@@ -304,7 +304,7 @@ fn source_context(folder: &Path) -> SourceContext {
     SourceContext {
         clock: clock(),
         folder: folder.to_owned(),
-        files: FileCipher::plain(),
+        cipher: FileCipher::plain(),
         counters: Arc::default(),
         shutdown: Default::default(),
     }
@@ -330,7 +330,7 @@ fn positioned_texts(batch: &SourceBatch) -> Vec<(u64, String)> {
 }
 
 #[tokio::test]
-async fn file_resumes_from_last_durable_position() {
+async fn file_source_resumes_from_last_durable_position() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("a.log");
     let checkpoint = folder.path().join("source.checkpoint.json");
@@ -389,7 +389,7 @@ async fn file_resumes_from_last_durable_position() {
 }
 
 #[tokio::test]
-async fn each_file_event_has_unique_position() {
+async fn file_source_gives_each_event_unique_position() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("trail.json");
     let text = "\u{feff}{\"Records\":[{\"n\":1},{\"n\":1},{\"n\":2}]}\r\n[\r\n  {\r\n    \"n\": 3\r\n  }\r\n]\r\n";
@@ -409,7 +409,7 @@ async fn each_file_event_has_unique_position() {
 }
 
 #[tokio::test]
-async fn later_ack_does_not_skip_lost_batch() {
+async fn file_source_rereads_lost_batch_despite_later_acknowledgement() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("a.log");
     let checkpoint = folder.path().join("source.checkpoint.json");
@@ -440,7 +440,7 @@ async fn later_ack_does_not_skip_lost_batch() {
 }
 
 #[tokio::test]
-async fn badge_rows_become_events_or_rejects() {
+async fn badge_csv_rows_become_events_or_dead_letters() {
     let folder = tempfile::tempdir().unwrap();
     let table = "When;Who;Door;Result\n24.11.2026 09:15;\"Ann\nLee\";D1;granted\nsoon;bob;D1;granted\n\
                  24.11.2026 09:16;bob;D2;denied\n";
@@ -463,7 +463,7 @@ async fn badge_rows_become_events_or_rejects() {
 }
 
 #[test]
-fn invalid_source_settings_name_their_key() {
+fn source_config_errors_name_the_setting() {
     let check = |config: &str, field: &str| {
         let config: SourceConfig = toml::from_str(config).unwrap();
         let errors = config.validate();

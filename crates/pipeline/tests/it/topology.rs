@@ -71,7 +71,7 @@ dead_letters.cef = ["not_cef"]
 "#;
 
 #[test]
-fn full_topology_is_read_drawn_and_tested() {
+fn valid_pipeline_topology_is_parsed_diagrammed_and_tested() {
     let (topology, findings) = read(FULL_TOPOLOGY);
     assert!(findings.is_empty(), "{findings:#?}");
     let text = draw(&topology, DiagramFormat::Text);
@@ -109,7 +109,7 @@ fn unconsumed_source_goes_to_detector() {
 }
 
 #[test]
-fn errors_report_line_and_advice() {
+fn pipeline_topology_errors_give_line_and_advice() {
     let filter = |name: &str, inputs: &str| {
         format!("[transforms.{name}]\ntype = 'filter'\ninputs = [{inputs}]\nwhere = {{ a = 1 }}\n")
     };
@@ -173,7 +173,7 @@ fn errors_report_line_and_advice() {
 }
 
 #[test]
-fn event_copies_are_limited() {
+fn topology_with_too_many_paths_to_one_sink_is_rejected() {
     let mut text = SOURCE.to_owned();
     let mut inputs = "'lines'".to_owned();
     for level in 0..7 {
@@ -188,11 +188,11 @@ fn event_copies_are_limited() {
 
 proptest::proptest! {
     #[test]
-    fn arbitrary_text_never_panics(text in "\\PC{0,200}") {
+    fn topology_parser_never_panics_on_arbitrary_text(text in "\\PC{0,200}") {
         let _ = read(&text);
     }
     #[test]
-    fn mutated_topology_never_panics(offset in 0..FULL_TOPOLOGY.len(), replacement in "[\\[\\]{}=.'\"a-z0-9\\n]{0,4}") {
+    fn topology_parser_never_panics_on_mutated_file(offset in 0..FULL_TOPOLOGY.len(), replacement in "[\\[\\]{}=.'\"a-z0-9\\n]{0,4}") {
         if FULL_TOPOLOGY.is_char_boundary(offset) {
             let _ = read(&format!("{}{replacement}{}", &FULL_TOPOLOGY[..offset], &FULL_TOPOLOGY[(offset + replacement.len()).min(FULL_TOPOLOGY.len())..]));
         }
@@ -232,7 +232,7 @@ fn example_topologies_pass_their_tests() {
 }
 
 #[test]
-fn missing_secrets_are_reported_before_start() {
+fn missing_pipeline_secrets_are_reported_before_start() {
     struct ZeroClock;
     impl model::time::Clock for ZeroClock {
         fn wall_ms(&self) -> u64 {
@@ -278,7 +278,7 @@ folder = 'kept'
 }
 
 #[test]
-fn unjoined_calls_and_bypassed_detection_warn() {
+fn topology_warns_of_unjoined_calls_and_bypassed_detection() {
     let calls = "[sources.calls]\ntype = 'file'\nformat = 'syslog'\npaths = ['/cdr-csv/Master.csv']\n";
     let warnings = |rest: &str| read(&format!("{calls}{rest}")).0.warnings().join("\n");
     assert!(warnings("").contains("no transform `exchange`"));

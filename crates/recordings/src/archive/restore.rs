@@ -29,7 +29,7 @@ impl Recordings {
         let LostFiles { ids: missing, is_complete: mut complete } =
             find_lost_files(node, node.region.id, TenantId::PLATFORM).await;
         // Accepted losses come last, so that they keep no other file off the list.
-        let accepted = control.abandoned_files(TenantId::PLATFORM).filter(|id| !missing.contains(id));
+        let accepted = control.accepted_lost_files(TenantId::PLATFORM).filter(|id| !missing.contains(id));
         let mut files = Vec::new();
         for id in missing.iter().copied().chain(accepted) {
             if files.len() == LISTED_FILES_MAX {
@@ -44,7 +44,7 @@ impl Recordings {
                 events: row.content.rows,
                 size_bytes: row.size,
                 hash: blake3::Hash::from(row.hash).to_string(),
-                accepted: control.is_file_abandoned(TenantId::PLATFORM, id),
+                accepted: control.is_file_loss_accepted(TenantId::PLATFORM, id),
             }));
         }
         Ok(LostEventFiles { region: node.region.name.clone(), files, complete })

@@ -51,7 +51,7 @@ impl CopyWriter {
             writer.file = Some(files.create(name, size)?);
             Ok(writer)
         };
-        run_blocking_io(create).await.map_err(write_failure)
+        run_blocking_io(create).await.map_err(to_copy_error)
     }
 
     /// Writes frames. As on the wire, an empty frame ends the file, and commits it.
@@ -60,7 +60,7 @@ impl CopyWriter {
         if !self.shared.may_store(self.pending.name, self.shared.node.region.id) {
             return Err(CopyError::Refused);
         }
-        run_blocking(move || self.write(&frames)).await.map_err(|error| write_failure(io::Error::other(error)))?
+        run_blocking(move || self.write(&frames)).await.map_err(|error| to_copy_error(io::Error::other(error)))?
     }
 
     fn write(mut self, frames: &[Bytes]) -> Result<AppendOutcome, CopyError> {
@@ -70,7 +70,7 @@ impl CopyWriter {
                 return self.commit(file).map(|()| AppendOutcome::Committed);
             }
             yield_periodically(&*self.shared.node.world.clock, frame.len());
-            file.write(frame).map_err(write_failure)?;
+            file.write(frame).map_err(to_copy_error)?;
             self.shared.count_bytes("written", frame.len() as u64);
         }
         self.file = Some(file);
@@ -79,11 +79,11 @@ impl CopyWriter {
 
     fn commit(&self, file: Box<dyn NewFile>) -> Result<(), CopyError> {
         file.commit(!self.shared.node.home_group().machine.has_defect(defects::COPIES_UNSYNCED))
-            .map_err(write_failure)?;
+            .map_err(to_copy_error)?;
         // The flag is read after the commit: a concurrent discard has either set it by now, or finds the file.
         match &self.shared.files {
             Some(files) if self.pending.is_discarded.load(Ordering::SeqCst) => {
-                files.remove(self.pending.name).map_err(write_failure)?;
+                files.remove(self.pending.name).map_err(to_copy_error)?;
                 Err(CopyError::Refused)
             }
             _ => Ok(()),
@@ -104,7 +104,7 @@ impl Drop for CopyWriter {
     }
 }
 
-fn write_failure(error: io::Error) -> CopyError {
+fn to_copy_error(error: io::Error) -> CopyError {
     if error.kind() == ErrorKind::StorageFull {
         return CopyError::DiskFull;
     }

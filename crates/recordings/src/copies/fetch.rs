@@ -95,12 +95,12 @@ impl Copies {
 
     async fn write_local_copy(&self, name: BlobName, reader: &mut SealedReader) -> Result<()> {
         let size = Some(reader.remaining_bytes);
-        let mut writer = CopyWriter::create(Arc::clone(&self.shared), name, size).await.map_err(store_error)?;
+        let mut writer = CopyWriter::create(Arc::clone(&self.shared), name, size).await.map_err(to_request_error)?;
         loop {
             // After the last segment comes the empty frame that commits.
             let segment = reader.next_segment().await?.unwrap_or_default();
             self.throttle(segment.len() as u64).await;
-            match writer.append(vec![segment]).await.map_err(store_error)? {
+            match writer.append(vec![segment]).await.map_err(to_request_error)? {
                 AppendOutcome::Open(open) => writer = open,
                 AppendOutcome::Committed => return Ok(()),
             }
@@ -199,7 +199,7 @@ impl SealedReader {
     }
 }
 
-fn store_error(failure: CopyError) -> Error {
+fn to_request_error(failure: CopyError) -> Error {
     match failure {
         CopyError::DiskFull => Error::DiskFull,
         _ => Error::unavailable("this node may not or cannot store the recording"),

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn longer_pauses_make_yields_rarer() {
+    fn upload_thread_yields_less_often_after_long_pauses() {
         let pauses_in_ten_megabytes = |pause_ms| {
             let mut count = 0;
             for _ in 0..1_000 {

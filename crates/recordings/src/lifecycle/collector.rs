@@ -101,17 +101,17 @@ async fn run_rounds(node: &Node) {
         let mut wake_at = Instant::now() + ROUND_INTERVAL_MAX;
         last_rounds.retain(|bucket, _| buckets.contains_key(bucket));
         for ((tenant, bucket), interval) in buckets {
-            let due = |(finished_at, is_done): (Instant, bool)| {
+            let next_round_at = |(finished_at, is_done): (Instant, bool)| {
                 finished_at + if is_done { interval } else { interval.min(RETRY_INTERVAL) }
             };
-            let state = last_rounds.entry((tenant, bucket)).or_insert((start, false));
-            if due(*state) <= Instant::now() {
+            let last_round = last_rounds.entry((tenant, bucket)).or_insert((start, false));
+            if next_round_at(*last_round) <= Instant::now() {
                 let is_done = try_round(node, tenant, bucket).await;
-                *state = (Instant::now(), is_done);
+                *last_round = (Instant::now(), is_done);
             }
             // A hold leaves work for the round after its release.
-            state.1 &= !node.control().retention.holds.contains_key(&tenant);
-            wake_at = wake_at.min(due(*state));
+            last_round.1 &= !node.control().retention.holds.contains_key(&tenant);
+            wake_at = wake_at.min(next_round_at(*last_round));
         }
         let _ = timeout_at(wake_at, changes.changed()).await;
     }
@@ -144,17 +144,17 @@ fn round_intervals(control: &ControlState) -> BTreeMap<(TenantId, TableId), Dura
 fn is_collector(rows: &BucketRows<'_>) -> bool {
     let node = rows.node;
     let tenant = rows.tenant.id;
-    let data = node.tenant_group(tenant);
+    let tenant_group = node.tenant_group(tenant);
     let partition = node.tenant_partition(tenant);
-    let applied = data.machine.vector(partition);
+    let applied = tenant_group.machine.vector(partition);
     let is_applied = |transfer: &SnapshotTransfer| {
         transfer.positions.iter().all(|(origin, position)| position.sequence <= applied.get(*origin))
     };
-    data.group.is_leader()
+    tenant_group.group.is_leader()
         && node.serves(tenant)
         && node.check_residency(&rows.tenant).is_ok()
         && !node.control().is_deleted(tenant)
-        && data.machine.transfers(partition).is_ok_and(|transfers| transfers.values().all(is_applied))
+        && tenant_group.machine.transfers(partition).is_ok_and(|transfers| transfers.values().all(is_applied))
 }
 
 fn audit_draft(rows: &BucketRows<'_>, action: audit::Action) -> AuditDraft {
@@ -254,16 +254,16 @@ async fn purge_versions(rows: &BucketRows<'_>) -> Result<()> {
         |stored: &StoredRow| if let Row::Version(version) = &stored.row { Some(version.name.clone()) } else { None };
     let mut scan = rows.scan(RowKind::Version.prefix_span(""));
     let mut versions = Vec::<StoredRow>::new();
-    let mut due = Vec::new();
+    let mut outdated_batch = Vec::new();
     loop {
         let next = scan.next().await?;
         if next.as_ref().and_then(version_name) != versions.first().and_then(version_name) {
             let reasons = purge::purge_reasons(rows, &versions, rows.node.world.clock.wall_ms());
             let name_versions = std::mem::take(&mut versions);
-            due.extend(reasons.iter().any(Option::is_some).then_some(name_versions));
+            outdated_batch.extend(reasons.iter().any(Option::is_some).then_some(name_versions));
         }
-        if due.len() >= BATCH_NAMES_MAX || next.is_none() && !due.is_empty() {
-            is_done &= purge::purge_outdated(rows, &std::mem::take(&mut due), true).await?;
+        if outdated_batch.len() >= BATCH_NAMES_MAX || next.is_none() && !outdated_batch.is_empty() {
+            is_done &= purge::purge_outdated(rows, &std::mem::take(&mut outdated_batch), true).await?;
         }
         match next {
             Some(stored) => versions.push(stored),

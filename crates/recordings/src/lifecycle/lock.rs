@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn bypass_overrides_only_governance_retention() {
+    fn lock_bypass_overrides_only_governance_retention() {
         let is_blocked = |lock, is_tenant_held, bypass_governance| {
             removal_blocker(lock, RemovalContext { now_ms: 10, is_tenant_held, bypass_governance }).is_some()
         };
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn compliance_retention_can_only_grow() {
+    fn compliance_retention_can_only_be_extended() {
         let change = |to: Lock| LockChange::Retain(to.retention).apply(lock_until(Compliance, 20), 10, true);
         assert_eq!(change(lock_until(Compliance, 21)), Ok((lock_until(Compliance, 21), false)));
         for looser in [lock_until(Compliance, 19), lock_until(Governance, 30), Lock::default()] {

@@ -147,7 +147,7 @@ pub(crate) async fn delete_rows(rows: &BucketRows<'_>, ids: &[Id]) -> Result<()>
 /// region.
 pub(super) async fn purge_outdated(
     rows: &BucketRows<'_>,
-    names: &[Vec<StoredRow>],
+    versions_by_name: &[Vec<StoredRow>],
     includes_expired: bool,
 ) -> Result<bool> {
     // Load the holds after the rows, so that a version that was replaced during a hold is not purged on the basis of a
@@ -155,7 +155,7 @@ pub(super) async fn purge_outdated(
     let context = load_removal_context(rows, false).await?;
     let mut deletions = Vec::new();
     let is_single_region = rows.tenant.allowed_regions.len() == 1;
-    for versions in names {
+    for versions in versions_by_name {
         purge_outdated_of_name(rows, versions, context, includes_expired, |_| is_single_region).await?;
         for stored in versions.iter().filter(|_| !is_single_region) {
             if let Row::Version(marker @ Version { body: VersionBody::Deletion, .. }) = &stored.row {

@@ -115,8 +115,8 @@ impl RecordingBuckets for Recordings {
         for batch in ids.chunks(BATCH_VERSIONS_MAX) {
             for stored in rows.get_all(batch).await?.into_iter().flatten() {
                 let Row::Version(version) = stored.row else { continue };
-                let lock = erasure_blocker(&rows, &version).await?;
-                let Some(size) = version.content().map(|content| content.size).or(lock.map(|_| 0)) else { continue };
+                let blocker = erasure_blocker(&rows, &version).await?;
+                let Some(size) = version.content().map(|content| content.size).or(blocker.map(|_| 0)) else { continue };
                 if located.len() == limit {
                     return Ok(located);
                 }
@@ -125,7 +125,7 @@ impl RecordingBuckets for Recordings {
                     name: version.name,
                     size,
                     created_ms: version.created_ms,
-                    lock,
+                    lock: blocker,
                 });
             }
         }
@@ -141,18 +141,17 @@ impl BucketRows<'_> {
     /// Returns whether an erasure would have removed a version, had it existed then.
     pub(super) fn is_covered_by_erasure(&self, version: &Version) -> bool {
         let control = self.node.control();
-        let described = describe_row(&Row::Version(version.clone()));
+        let texts = describe_row(&Row::Version(version.clone()));
         let lock = version.lock;
         let is_locked =
             lock.is_held || lock.retention.is_some_and(|item| item.until_ms > self.node.world.clock.wall_ms());
         let matches_person =
-            |person| described.matching_parts(person, self.table).any(|(_, degree)| degree == MatchDegree::Exact);
+            |person| texts.matching_parts(person, self.table).any(|(_, degree)| degree == MatchDegree::Exact);
         // A version that was removed from the request is spared under its own bucket, and keeps its id in any other.
         let mut buckets = control.all_tables(self.tenant.id).filter(|table| table.is_bucket());
         !is_locked
             && buckets.all(|item| {
-                covering_searches(&control, self.tenant.id, item.id, &described.id, described.created_ms)
-                    .any(matches_person)
+                covering_searches(&control, self.tenant.id, item.id, &texts.id, texts.created_ms).any(matches_person)
             })
     }
 }
@@ -188,7 +187,7 @@ fn describe_row(row: &Row) -> RecordingTexts {
     let Some((name, metadata, created_ms)) = details else {
         return RecordingTexts { id: id.to_string(), ..RecordingTexts::default() };
     };
-    let entries = metadata.into_iter().flat_map(|fields| fields.headers.iter().chain(&fields.user));
+    let entries = metadata.into_iter().flat_map(|metadata| metadata.headers.iter().chain(&metadata.user));
     RecordingTexts {
         id: id.to_string(),
         name: Some(name.clone()),

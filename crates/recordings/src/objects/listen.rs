@@ -136,15 +136,16 @@ impl Recordings {
         let mut draft = self.audit_draft(requester, audit::Action::RecordingListen, &rows, &version.id.to_string());
         draft.values = Some((None, Some(values.to_string())));
         let is_skipped = range.start > 0 && self.node.home_group().machine.has_defect(defects::LISTEN_UNRECORDED);
-        let recorded = async { if is_skipped { Ok(()) } else { self.node.write_audit(bucket.tenant.id, draft).await } };
-        let started = Box::pin(async {
+        let audit_write =
+            async { if is_skipped { Ok(()) } else { self.node.write_audit(bucket.tenant.id, draft).await } };
+        let download_start = Box::pin(async {
             let mut download = self.download(requester, bucket, version, range.clone()).await?;
             let first = download.try_next().await?;
             Ok::<_, Error>((first, download))
         });
-        let (recorded, started) = futures::join!(recorded, started);
-        recorded?;
-        let (first, download) = started?;
+        let (audit_write, download_start) = futures::join!(audit_write, download_start);
+        audit_write?;
+        let (first, download) = download_start?;
         Ok(stream::iter(first.map(Ok)).chain(download).boxed())
     }
 

@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retention_in_years_ends_on_anniversary() {
+    fn default_retention_in_years_follows_the_calendar() {
         let day_ms =
             |day: &str| format!("{day}T10:00:00Z").parse::<Timestamp>().unwrap().as_millisecond().cast_unsigned();
         let end = |day, is_in_years| {

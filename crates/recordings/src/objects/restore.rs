@@ -109,7 +109,7 @@ impl VersionRestore<'_> {
         let Version { id, name, created_ms, lock, .. } = &self.version;
         let content = self.version.content();
         let values = json!({"recording": {"name": name, "restored": true, "created_ms": created_ms, "lock": lock,
-            "bytes": content.map(|content_ref| content_ref.size), "etag": content.map(|content_ref| &content_ref.etag)}});
+            "bytes": content.map(|content| content.size), "etag": content.map(|content| &content.etag)}});
         let draft = self.recordings.audit_draft(self.requester, action, &self.rows, &id.to_string());
         AuditDraft { values: Some((None, Some(values.to_string()))), ..draft }
     }
@@ -123,10 +123,10 @@ impl VersionRestore<'_> {
     async fn find_unreadable_parts(&self, live: &Version) -> Result<RestoreProgress> {
         let blobs = self.load_blobs(&live.blob_parts().iter().map(|part_ref| part_ref.id).collect::<Vec<_>>()).await?;
         let intact = self.recordings.repair.verify_and_repair(blobs).await;
-        let wanted: Vec<u16> =
+        let missing_positions: Vec<u16> =
             (0..).zip(intact).filter(|(_, is_intact)| !is_intact).map(|(position, _)| position).collect();
-        let state = if wanted.is_empty() { RestoreState::Present } else { RestoreState::Incomplete };
-        Ok(RestoreProgress { state, wanted })
+        let state = if missing_positions.is_empty() { RestoreState::Present } else { RestoreState::Incomplete };
+        Ok(RestoreProgress { state, wanted: missing_positions })
     }
 
     async fn replace_lost_file(
@@ -224,7 +224,7 @@ impl VersionRestore<'_> {
             let part = &parts[parts.binary_search_by_key(&part_ref.number, |part| part.number).ok()?];
             (part.blob.size == part_ref.size).then_some(PartRef { id: part.id, ..*part_ref })
         };
-        let wanted: Vec<u16> = (0..)
+        let missing_positions: Vec<u16> = (0..)
             .zip(&part_refs)
             .filter(|(_, expected)| uploaded_ref(expected).is_none())
             .map(|(position, _)| position)
@@ -235,7 +235,7 @@ impl VersionRestore<'_> {
             .map(StoredRow::guard)
             .chain([first_row_guard(&RowKind::Version.name_span(&name), versions.first())]);
         let mut write = RowWrite { guards: guards.collect(), ..RowWrite::default() };
-        if !wanted.is_empty() {
+        if !missing_positions.is_empty() {
             if upload.is_none() {
                 let created_ms = node.world.clock.wall_ms();
                 let region = node.region.id;
@@ -245,7 +245,7 @@ impl VersionRestore<'_> {
                 write.drafts.push(self.audit_draft(audit::Action::RecordingUpload));
                 self.rows.write(write).await?.ok_or_else(contention_error)?;
             }
-            return Ok(RestoreProgress { state: RestoreState::Incomplete, wanted });
+            return Ok(RestoreProgress { state: RestoreState::Incomplete, wanted: missing_positions });
         }
         if let VersionBody::Content(Content { layout, .. }) = &mut self.version.body {
             *layout = Layout::Parts(part_refs.iter().filter_map(uploaded_ref).collect());

@@ -433,13 +433,13 @@ impl BlobHolder {
     }
 
     pub(super) fn damaged_count(&self) -> u64 {
-        self.count_unless_given_up(&self.state.lock().damaged)
+        self.count_unless_abandoned(&self.state.lock().damaged)
     }
 
     /// Counts files, except those whose loss was accepted: nobody can replace them.
-    fn count_unless_given_up(&self, names: &BTreeSet<BlobName>) -> u64 {
+    fn count_unless_abandoned(&self, names: &BTreeSet<BlobName>) -> u64 {
         let control = self.node.control();
-        names.iter().filter(|name| !control.is_file_abandoned(name.tenant, name.id.0)).count() as u64
+        names.iter().filter(|name| !control.is_file_loss_accepted(name.tenant, name.id.0)).count() as u64
     }
 
     pub(super) fn is_running(&self) -> bool {

@@ -66,7 +66,7 @@ struct LeaderState {
     archive_epoch: Option<u64>,
     queue: RepairQueue,
     /// The blobs that are left out because their loss is accepted, and the version of the control plane that says so.
-    given_up: (BTreeSet<BlobName>, u64),
+    abandoned: (BTreeSet<BlobName>, u64),
 }
 
 pub(super) struct RepairLeader {
@@ -120,8 +120,8 @@ impl RepairLeader {
         let node = &self.node;
         let mut state = self.state.lock();
         let control = node.control();
-        let forgotten = state.queue.remove_given_up(|name| control.is_file_abandoned(name.tenant, name.id.0));
-        state.given_up.0.extend(forgotten);
+        let abandoned = state.queue.remove_abandoned(|name| control.is_file_loss_accepted(name.tenant, name.id.0));
+        state.abandoned.0.extend(abandoned);
         let mut by_tenant = state.queue.backlog_by_tenant(scope);
         by_tenant.retain(|tenant, _| node.tenant_group(*tenant).group.has_live_leader());
         if let BacklogScope::Tenant(tenant, changes) = scope {
@@ -156,23 +156,24 @@ impl RepairLeader {
     }
 
     async fn follow_changes(&self) {
-        let mut roles = Vec::new();
+        let mut leadership_watchers = Vec::new();
         let mut changes = vec![self.node.control.machine.subscribe()];
         loop {
-            for data in self.node.data_groups.values().skip(roles.len()) {
-                roles.push(data.group.watch_leadership());
-                changes.push(data.machine.subscribe());
+            for data_group in self.node.data_groups.values().skip(leadership_watchers.len()) {
+                leadership_watchers.push(data_group.group.watch_leadership());
+                changes.push(data_group.machine.subscribe());
             }
             changes.iter_mut().for_each(|changes| changes.mark_unchanged());
             match self.step() {
                 Ok(true) => tokio::task::yield_now().await,
                 Ok(false) => {
-                    let mut wakeups = vec![self.node.data_groups.wait_for_more_than(roles.len()).map(Ok).boxed()];
+                    let mut wakeups =
+                        vec![self.node.data_groups.wait_for_more_than(leadership_watchers.len()).map(Ok).boxed()];
                     for changes in &mut changes {
                         wakeups.push(changes.changed().boxed());
                     }
-                    for role in &mut roles {
-                        wakeups.push(role.changed().boxed());
+                    for leadership in &mut leadership_watchers {
+                        wakeups.push(leadership.changed().boxed());
                     }
                     let _ = futures::future::select_all(wakeups).await;
                     sleep(BATCH_DELAY).await;
@@ -202,9 +203,10 @@ impl RepairLeader {
             state.queue.make_all_due();
             self.task_ready.notify_one();
         }
-        if std::mem::replace(&mut state.given_up.1, control.version) != control.version {
+        if std::mem::replace(&mut state.abandoned.1, control.version) != control.version {
             // A file that has come back in another region is needed in this one too.
-            let recovered = state.given_up.0.extract_if(.., |name| !control.is_file_abandoned(name.tenant, name.id.0));
+            let recovered =
+                state.abandoned.0.extract_if(.., |name| !control.is_file_loss_accepted(name.tenant, name.id.0));
             let tenants = BTreeSet::from_iter(recovered.map(|name| name.tenant));
             if !tenants.is_empty() {
                 state.queue.invalidate_passes(|tenant| tenants.contains(&tenant));
@@ -273,10 +275,11 @@ impl RepairLeader {
     }
 
     fn read_changes(&self, state: &mut LeaderState, partition: PartitionId) -> io::Result<bool> {
-        let data = &self.node.data_groups[&self.node.partition_group_id(partition)];
-        let vector = data.machine.vector(partition);
-        let snapshot_vector = snapshot_changes(&data.machine, partition)?;
-        let replica_version = (data.group.id(), data.machine.generation(partition), data.group.deletion_count());
+        let data_group = &self.node.data_groups[&self.node.partition_group_id(partition)];
+        let vector = data_group.machine.vector(partition);
+        let snapshot_vector = snapshot_changes(&data_group.machine, partition)?;
+        let replica_version =
+            (data_group.group.id(), data_group.machine.generation(partition), data_group.group.deletion_count());
         let source = PartitionSource {
             replica_version,
             is_snapshot_applied: vector.covers(&snapshot_vector),
@@ -294,7 +297,7 @@ impl RepairLeader {
                 continue;
             }
             let from = Bound::Excluded(after);
-            let (changes, _) = data.machine.changes_from(partition, origin, from, false, BATCH_CHANGES_MAX)?;
+            let (changes, _) = data_group.machine.changes_from(partition, origin, from, false, BATCH_CHANGES_MAX)?;
             if changes.is_empty() || !changes.iter().zip(after + 1..).all(|(entry, next)| entry.header.sequence == next)
             {
                 self.skip_to(state, partition, source, vector);
@@ -490,7 +493,7 @@ impl RepairLeader {
         let node = &self.node;
         let control = self.node.control();
         let is_recovered = |task: &&mut RepairTask| {
-            !task.health.is_unavailable && control.is_file_abandoned(task.name.tenant, task.name.id.0)
+            !task.health.is_unavailable && control.is_file_loss_accepted(task.name.tenant, task.name.id.0)
         };
         for task in tasks.iter_mut().filter(is_recovered) {
             // A node that has restarted no longer knows that its copy is damaged.
@@ -516,14 +519,14 @@ impl RepairLeader {
     /// Returns the entries of a page that still need repair, with the region of each upload. The region costs a read,
     /// so it is not looked up for finished entries.
     fn unfinished_entries(&self, entries: Vec<RepairEntry>, tasks: Vec<RepairTask>) -> Vec<RepairEntry> {
-        let is_given_up = |task: &RepairTask| {
-            task.health.is_unavailable && self.node.control().is_file_abandoned(task.name.tenant, task.name.id.0)
+        let is_abandoned = |task: &RepairTask| {
+            task.health.is_unavailable && self.node.control().is_file_loss_accepted(task.name.tenant, task.name.id.0)
         };
         let mut unfinished = Vec::new();
         let mut regions = BTreeMap::new();
         for (entry, task) in entries.into_iter().zip(tasks).filter(|(_, task)| !task.is_done()) {
-            if is_given_up(&task) {
-                self.state.lock().given_up.0.insert(task.name);
+            if is_abandoned(&task) {
+                self.state.lock().abandoned.0.insert(task.name);
                 continue;
             }
             let owner = BlobName { id: entry.recording, ..task.name };

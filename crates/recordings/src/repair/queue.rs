@@ -236,8 +236,8 @@ impl RepairQueue {
     }
 
     /// Returns the names of the blobs that it has removed.
-    pub(super) fn remove_given_up(&mut self, is_given_up: impl Fn(&BlobName) -> bool) -> Vec<BlobName> {
-        let removed = self.entries.extract_if(.., |name, entry| entry.task.health.is_unavailable && is_given_up(name));
+    pub(super) fn remove_abandoned(&mut self, is_abandoned: impl Fn(&BlobName) -> bool) -> Vec<BlobName> {
+        let removed = self.entries.extract_if(.., |name, entry| entry.task.health.is_unavailable && is_abandoned(name));
         removed.map(|(name, _)| name).collect()
     }
 
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn invalidated_pass_does_not_count() {
+    async fn invalidated_repair_pass_leaves_bucket_unchecked() {
         let mut queue = queue_with_bucket();
         let stale_pass = (BUCKET, queue.start_pass(BUCKET).unwrap());
         queue.invalidate_passes(|_| true);
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn blobs_count_as_below_majority_until_lost() {
+    async fn repair_backlog_includes_unavailable_blobs_until_confirmed_lost() {
         let mut queue = queue_with_bucket();
         run_pass(&mut queue, vec![entry(0, None)]);
         queue.add(entry(1, Some(5)));
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn spilled_blobs_count_once_and_leave_capacity() {
+    async fn full_repair_queue_counts_overflow_once_and_accepts_new_uploads() {
         let mut queue = queue_with_bucket();
         let count = ENTRIES_MAX / 2 + 7;
         for _ in 0..2 {

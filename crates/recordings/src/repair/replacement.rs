@@ -61,7 +61,7 @@ impl<'a> ReplacementWriter<'a> {
         recordings.node.write_audit(name.tenant, draft.clone()).await?;
         // The accepted loss is cleared first: after a crash in between, the file is reported as missing again, instead
         // of staying exempt.
-        if recordings.node.control().is_file_abandoned(name.tenant, name.id.0) {
+        if recordings.node.control().is_file_loss_accepted(name.tenant, name.id.0) {
             let change = GapChange::FileRecovered { tenant: name.tenant, file: name.id.0 };
             recordings
                 .node

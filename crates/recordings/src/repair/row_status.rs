@@ -68,19 +68,19 @@ async fn read_rows<T>(
     ids: Vec<Id>,
     map_record: fn(Option<&Record>, bool) -> T,
 ) -> Option<Vec<T>> {
-    let data = node.tenant_group(tenant);
-    let placement = node.tenant_location(tenant);
+    let data_group = node.tenant_group(tenant);
+    let location = node.tenant_location(tenant);
     node.serves(tenant).then_some(())?;
-    wait_for_index(data, data.group.read_index().await?).await.ok()?;
+    wait_for_index(data_group, data_group.group.read_index().await?).await.ok()?;
     let was_complete = has_all_rows(node, tenant).ok()?;
-    let machine = Arc::clone(&data.machine);
+    let machine = Arc::clone(&data_group.machine);
     let read = move || -> io::Result<Vec<Option<Record>>> {
         ids.into_iter().map(|id| read_record(&machine, BlobName { id, tenant, bucket })).collect()
     };
     let records = replica::wait::run_blocking(read).await.ok()?.ok()?;
     let is_complete = was_complete && has_all_rows(node, tenant).ok()?;
     let is_in_place =
-        node.tenant_location(tenant) == placement && data.machine.is_open_in_store(node.tenant_partition(tenant));
+        node.tenant_location(tenant) == location && data_group.machine.is_open_in_store(node.tenant_partition(tenant));
     is_in_place.then(|| records.iter().map(|record| map_record(record.as_ref(), is_complete)).collect())
 }
 

@@ -60,15 +60,17 @@ async fn scrub(holder: &BlobHolder) {
 /// Returns the window at which the scrub starts. Without a stored position that is the previous window, in which the
 /// node may have stopped.
 fn first_window(stored_position: Option<u64>, now_ms: u64) -> u64 {
-    let now = now_ms / WINDOW_MS;
-    stored_position.map_or(now.saturating_sub(1), |last| next_window(last.min(now), now_ms).min(now))
+    let current_window = now_ms / WINDOW_MS;
+    stored_position.map_or(current_window.saturating_sub(1), |last| {
+        next_window(last.min(current_window), now_ms).min(current_window)
+    })
 }
 
 /// A scrub that is behind skips no slot. One that is ahead, because the clock was set back, returns to the clock.
 fn next_window(window: u64, now_ms: u64) -> u64 {
     let next = window + 1;
-    let now = now_ms / WINDOW_MS;
-    if next > now { now + 1 } else { now - (now - next) % 256 }
+    let current_window = now_ms / WINDOW_MS;
+    if next > current_window { current_window + 1 } else { current_window - (current_window - next) % 256 }
 }
 
 fn delay_until(due_ms: u64, now_ms: u64) -> Duration {
@@ -182,15 +184,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scrub_catches_up_without_skipping_slots() {
-        let next = |window, now: u64| next_window(window, now * WINDOW_MS);
+    fn delayed_blob_scrub_catches_up_without_skipping_slots() {
+        let next = |window, current_window: u64| next_window(window, current_window * WINDOW_MS);
         assert_eq!([next(1_000, 1_000), next(1_000, 1_001), next(1_000, 1_100)], [1_001; 3]);
         assert_eq!(next(1_000, 1_300), 1_001 + 256);
         assert_eq!(next(1_000, 10), 11);
     }
 
     #[test]
-    fn restarted_scrub_resumes_after_stored_position() {
+    fn restarted_blob_scrub_resumes_after_stored_position() {
         let first = |stored_position| first_window(stored_position, 1_100 * WINDOW_MS);
         assert_eq!([None, Some(1_000), Some(1_100), Some(u64::MAX)].map(first), [1_099, 1_001, 1_100, 1_100]);
     }

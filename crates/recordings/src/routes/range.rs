@@ -57,7 +57,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn range_header_follows_rfc_9110() {
+    fn range_header_parsing_follows_rfc_9110() {
         let parse_header = |header: &str| RequestedRange::from_header(Some(header), 10);
         assert_eq!(
             ["bytes=2-4", "bytes=7-", "bytes=-3", "bytes=-30"].map(parse_header),
@@ -73,7 +73,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn range_is_bounded_and_within_size(header in "bytes=[0-9]{0,20}-[0-9]{0,20}", size: u64) {
+        fn parsed_byte_range_stays_within_recording_and_response_limit(header in "bytes=[0-9]{0,20}-[0-9]{0,20}", size: u64) {
             if let RequestedRange::Partial(Range { start, end }) = RequestedRange::from_header(Some(header.as_str()), size) {
                 prop_assert!(start < end && end <= size && end - start <= RESPONSE_BYTES_MAX);
             }

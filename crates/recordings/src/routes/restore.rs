@@ -21,7 +21,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 /// The size limit of a version's description. A version with 10,000 parts needs a quarter of this.
-const HEAD_BYTES_MAX: usize = 1 << 20;
+const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
     OpenApiRouter::new()
@@ -62,14 +62,14 @@ async fn restore_recording(
     let mut chunks = body_chunks(&requester, body);
     let mut buffer = BytesMut::new();
     let malformed = || Problem::malformed("the body is not in the format that `holdfast restore` sends");
-    let head = loop {
+    let description = loop {
         match buffer.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) {
-            Some(HEAD_BYTES_MAX..) => return Err(malformed()),
+            Some(DESCRIPTION_BYTES_MAX..) => return Err(malformed()),
             Some(length) if buffer.len() >= 4 + length => break buffer.split_to(4 + length),
             _ => buffer.extend_from_slice(&chunks.try_next().await?.ok_or_else(malformed)?),
         }
     };
-    let step = model::codec::decode(&head[4..]).map_err(|_| malformed())?;
+    let step = model::codec::decode(&description[4..]).map_err(|_| malformed())?;
     json(
         StatusCode::OK,
         &recordings

@@ -43,9 +43,10 @@ impl Filter {
     }
 
     /// Returns whether the filter holds for all values that its fields may have, and whether it may for some.
-    fn evaluate<'a>(self, values: &dyn Fn(&str) -> Vec<Option<&'a Value>>) -> (bool, bool) {
+    fn evaluate<'a>(self, possible_values: &dyn Fn(&str) -> Vec<Option<&'a Value>>) -> (bool, bool) {
         let test_field = |field: &str, predicate: &dyn Fn(&Value) -> bool| {
-            let results: Vec<bool> = values(field).into_iter().map(|value| value.is_some_and(predicate)).collect();
+            let results: Vec<bool> =
+                possible_values(field).into_iter().map(|value| value.is_some_and(predicate)).collect();
             (!results.contains(&false), results.contains(&true))
         };
         let test_text = |field: &str, predicate: &dyn Fn(&str) -> bool| {
@@ -65,17 +66,17 @@ impl Filter {
                 phones.as_array().into_iter().flatten().filter_map(Value::as_str).any(|left| left.starts_with(prefix))
             }),
             Self::And(left, right) => {
-                let left = left.evaluate(values);
-                let right = right.evaluate(values);
+                let left = left.evaluate(possible_values);
+                let right = right.evaluate(possible_values);
                 (left.0 && right.0, left.1 && right.1)
             }
             Self::Or(left, right) => {
-                let left = left.evaluate(values);
-                let right = right.evaluate(values);
+                let left = left.evaluate(possible_values);
+                let right = right.evaluate(possible_values);
                 (left.0 || right.0, left.1 || right.1)
             }
             Self::Not(inner) => {
-                let (must, may) = inner.evaluate(values);
+                let (must, may) = inner.evaluate(possible_values);
                 (!may, !must)
             }
         }

@@ -13,15 +13,15 @@ fn new_model() -> TenantModel {
 }
 
 /// Adds a write of the record `a` that saw these writes, and was acknowledged at this second.
-fn add_write(model: &mut TenantModel, second: u64, saw: &[usize], change: Option<RecordChange>) -> usize {
+fn add_write(model: &mut TenantModel, second: u64, predecessors: &[usize], change: Option<RecordChange>) -> usize {
     let time = Duration::from_secs(second);
     let write = model.writes.len();
-    let saw = saw.iter().copied().collect();
+    let predecessors = predecessors.iter().copied().collect();
     model.writes.push(Write {
         region: Some(0),
         sent_at: time,
         acknowledged_at: Some(time),
-        predecessors: saw,
+        predecessors,
         ..Write::default()
     });
     let entry = change.map(|change| RecordWrite { write, change, has_current_schema: true, creates: false });
@@ -46,7 +46,7 @@ fn allowed_values(model: &TenantModel, second: u64, visible: &[usize], field: &s
 }
 
 #[test]
-fn read_returns_last_visible_or_concurrent_write() {
+fn model_allows_reading_last_visible_or_concurrent_write() {
     let mut model = new_model();
     add_write(&mut model, 1, &[], set_tag("old"));
     add_write(&mut model, 2, &[0], set_tag("new"));
@@ -59,7 +59,7 @@ fn read_returns_last_visible_or_concurrent_write() {
 }
 
 #[test]
-fn counter_includes_later_and_concurrent_increments() {
+fn model_counter_includes_later_and_possibly_concurrent_increments() {
     let mut model = new_model();
     add_write(&mut model, 1, &[], patch("hits", FieldEffect::Add(100)));
     add_write(&mut model, 2, &[0], patch("hits", FieldEffect::Set(json!(5))));
@@ -69,7 +69,7 @@ fn counter_includes_later_and_concurrent_increments() {
 }
 
 #[test]
-fn writes_and_legal_holds_delay_expiry() {
+fn model_delays_record_expiry_after_writes_and_legal_holds() {
     let mut model = new_model();
     model.tables[0].lifetime = Some(Duration::from_secs(10));
     add_write(&mut model, 1, &[], set_tag("kept"));
@@ -81,7 +81,7 @@ fn writes_and_legal_holds_delay_expiry() {
 }
 
 #[test]
-fn erasure_removes_only_earlier_writes() {
+fn model_erasure_removes_only_earlier_writes() {
     let mut model = new_model();
     add_write(&mut model, 1, &[], set_tag("person"));
     let write_id = add_write(&mut model, 2, &[0], None);
@@ -102,7 +102,7 @@ fn erasure_removes_only_earlier_writes() {
 }
 
 #[test]
-fn record_expires_unless_extended_in_time() {
+fn model_record_may_expire_unless_extended_in_time() {
     let allowed_at = |extended_at: u64, second: u64, field: &str, values: Value| {
         let mut model = new_model();
         model.tables[0].run_start_ms = Some(1_000);
@@ -120,7 +120,7 @@ fn record_expires_unless_extended_in_time() {
 }
 
 #[test]
-fn certain_match_requires_all_concurrent_values() {
+fn model_filter_must_match_only_if_all_concurrent_values_match() {
     let mut model = new_model();
     add_write(&mut model, 1, &[], patch("name", FieldEffect::Set(json!("Müller, Änne"))));
     add_write(&mut model, 2, &[], patch("name", FieldEffect::Set(json!("anna"))));

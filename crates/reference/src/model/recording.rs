@@ -32,7 +32,7 @@ pub enum Lock {
 pub struct RecordingVersion {
     pub bucket: Bucket,
     /// The number from which its name and subject are derived. It is the number of the first version with this name.
-    pub name: usize,
+    pub name_number: usize,
     pub size: usize,
     pub region: usize,
     pub sent_at: Duration,
@@ -104,12 +104,12 @@ pub struct RecordingModel {
 impl RecordingModel {
     /// Returns the numbers of the versions of a name.
     pub fn versions_with_name(&self, name: usize) -> Vec<usize> {
-        (name..self.versions.len()).filter(|number| self.versions[*number].name == name).collect()
+        (name..self.versions.len()).filter(|number| self.versions[*number].name_number == name).collect()
     }
 
     /// Enters an upload that is about to be sent, and returns its number.
     pub fn add_upload(&mut self, mut version: RecordingVersion) -> usize {
-        for number in self.versions_with_name(version.name) {
+        for number in self.versions_with_name(version.name_number) {
             let earlier = &mut self.versions[number];
             let replaces = !version.bucket.is_versioned;
             earlier.removal_attempts += u64::from(replaces);
@@ -125,7 +125,7 @@ impl RecordingModel {
 
     /// Records that a name is about to be deleted or erased. A delete marker removes nothing.
     pub fn retire_name(&mut self, name: usize, removes: bool) {
-        for version in self.versions.iter_mut().filter(|version| version.name == name) {
+        for version in self.versions.iter_mut().filter(|version| version.name_number == name) {
             version.is_name_retired = true;
             version.removal_attempts += u64::from(removes);
         }
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn unversioned_bucket_guarantees_only_latest_upload() {
+    fn model_of_unversioned_bucket_guarantees_only_latest_upload() {
         let mut model = RecordingModel::default();
         let must_exist =
             |model: &RecordingModel| model.versions.iter().map(RecordingVersion::must_exist).collect::<Vec<_>>();
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn region_loss_keeps_only_upload_locks() {
+    fn model_keeps_only_locks_set_at_upload_after_region_loss() {
         let locked = |acknowledged| RecordingVersion {
             locks: vec![(Lock::Hold, acknowledged)],
             removal_attempts: 1,

@@ -56,7 +56,7 @@ impl TenantModel {
         let mut expected = Vec::new();
         self.loss_count += 1;
         self.applied.clear();
-        self.shown.clear();
+        self.shown_writes.clear();
         self.recordings.rewind(*from, *to);
         for (id, write) in self.writes.iter_mut().enumerate() {
             if write.is_refused || self.erasures.iter().any(|erasure| erasure.write == id) {
@@ -79,7 +79,7 @@ impl TenantModel {
             let states = states.filter(|(before, after)| {
                 before.discard_state == after.discard_state && !before.discard_state.may_be_discarded
             });
-            table.versions.clear();
+            table.node_versions.clear();
             table.discard_state.may_be_discarded = states.is_none();
             table.discard_state.discard_count += u64::from(states.is_none());
             let Some((before, after)) = states else { continue };

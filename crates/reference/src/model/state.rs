@@ -53,7 +53,7 @@ pub struct TenantModel {
     /// The writes that each region has certainly applied.
     pub applied: BTreeMap<usize, WriteSet>,
     /// The writes whose values each region has shown. A snapshot may have brought them without their changes.
-    pub shown: BTreeMap<usize, WriteSet>,
+    pub shown_writes: BTreeMap<usize, WriteSet>,
     /// For each legal hold, the time from which it was certain, and the time at which its release was requested.
     pub legal_holds: Vec<(Duration, Option<Duration>)>,
     /// Whether a request to place or end a hold has an unknown outcome.

@@ -66,7 +66,7 @@ pub struct TableModel {
     /// The newest description that any node has shown.
     pub view: Value,
     /// The version that each node has shown last.
-    pub versions: BTreeMap<Node, u64>,
+    pub node_versions: BTreeMap<Node, u64>,
     /// The highest version for which a change of the table was requested.
     pub last_change_base: u64,
     /// For notes and seats, that the table is strong; for stock, its minimum.
@@ -94,7 +94,7 @@ impl TableModel {
 
     /// Returns the version of the table if a node is known to have it, and no change is under way.
     pub fn settled_version(&self, node: Node) -> Option<u64> {
-        self.versions
+        self.node_versions
             .get(&node)
             .copied()
             .filter(|node_version| *node_version == self.version() && *node_version > self.last_change_base)
@@ -126,7 +126,7 @@ impl TableModel {
         if version > self.version() {
             self.view = view.clone();
         }
-        let node_version = self.versions.entry(node).or_default();
+        let node_version = self.node_versions.entry(node).or_default();
         *node_version = version.max(*node_version);
         previous.filter(|previous| *previous > version)
     }

@@ -26,7 +26,7 @@ impl Client {
     /// Reads the description of a table at a node, which must not be older than the one that it showed before.
     pub async fn describe_table(&mut self, node: Node, table: usize) -> Option<Value> {
         let baseline = self.take_baseline(node, table, None);
-        let previous_version = self.model().tables[table].versions.get(&node).copied();
+        let previous_version = self.model().tables[table].node_versions.get(&node).copied();
         let call = self.as_admin(self.table_call(Route::Table, table, ""));
         match self.run.send(node, &call).await {
             RequestOutcome::Done(response) => {
@@ -169,7 +169,7 @@ impl Client {
         let table_model = &model.tables[table];
         let changes_fields = self.has_feature(Feature::FieldChanges);
         let is_unconstrained = table_model.constraint != ConstraintState::Enforced;
-        let extra = table_model.field_names().find(|name| name.starts_with("extra"));
+        let extra_field = table_model.field_names().find(|name| name.starts_with("extra"));
         let changes = match (role, roll) {
             (TableRole::Stock, _) if is_unconstrained => json!({"change_fields": [setup::units_field(true)]}),
             (TableRole::Seats, _) if is_unconstrained => {
@@ -178,7 +178,7 @@ impl Client {
             (TableRole::Stock | TableRole::Seats, _) => return None,
             (_, 0) if is_unconstrained && self.has_feature(Feature::StrongTables) => json!({"strong": true}),
             (_, 1..4) if changes_fields => json!({"add_fields": [{"name": format!("extra{number}"), "kind": "text"}]}),
-            (_, 4) if changes_fields => json!({"retire_fields": [extra?]}),
+            (_, 4) if changes_fields => json!({"retire_fields": [extra_field?]}),
             (_, 5) if changes_fields => {
                 let field = ["ratio", "price", "hits"][choice % 3];
                 json!({"rename_fields": {table_model.current_field_name(field)?: format!("{field}_{number}")}})
@@ -204,7 +204,7 @@ impl Client {
             if !self.has_feature(Feature::TableCopies) || !self.pause(500, 3_000).await {
                 return;
             }
-            if self.yields_to_move() {
+            if self.should_skip_during_move() {
                 continue;
             }
             let bank = self.random_table(TableRole::Bank).filter(|_| self.random.chance(70));
@@ -218,8 +218,8 @@ impl Client {
             let call = self.as_admin(self.table_call(Route::CopyTable, table, "")).json(json!({"name": name}));
             let RequestOutcome::Done(_) = self.run.send(node, &call).await else { continue };
             let Some(records) = self.read_copy(&name).await else { continue };
-            let is_in_place = baseline.has_no_move(&self.model());
-            let baseline = if is_in_place { baseline } else { self.session_baseline(baseline) };
+            let has_no_move = baseline.has_no_move(&self.model());
+            let baseline = if has_no_move { baseline } else { self.session_baseline(baseline) };
             for record in &records {
                 self.check_record(&baseline, record["key"].as_str().unwrap_or_default(), Some(record));
             }

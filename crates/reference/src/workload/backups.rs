@@ -146,8 +146,8 @@ impl Workload {
         let run = Arc::get_mut(&mut self.run).expect("all clients have stopped");
         run.restore_count += 1;
         run.protected.model.get_mut().rewind();
-        run.report.get_mut().erased.clear();
-        run.report.get_mut().purged.clear();
+        run.report.get_mut().erased_texts.clear();
+        run.report.get_mut().purged_recording_ids.clear();
         // Later restore points belong to the undone history, which the model does not keep.
         run.restore_points.get_mut().retain(|point| point_ms.is_none_or(|point_ms| point.unix_ms <= point_ms));
         let windows = match run.restore_points.lock().last().filter(|_| point_ms.is_some()) {

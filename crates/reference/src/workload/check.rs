@@ -41,8 +41,8 @@ impl Client {
             fields.keys().find(|field| has_current_schema && table.current_field_name(field).is_none()).copied();
         // Check absent fields too. A node with an older schema may lack the `extra` fields, which come and go, and a
         // `score` that was written under its next merge rule.
-        let is_known = |field: &&str| has_current_schema || !field.starts_with("extra") && *field != "score";
-        for field in table.field_names().map(field_stem).filter(is_known) {
+        let is_known_to_node = |field: &&str| has_current_schema || !field.starts_with("extra") && *field != "score";
+        for field in table.field_names().map(field_stem).filter(is_known_to_node) {
             fields.entry(field).or_default();
         }
         let is_erased = model
@@ -75,7 +75,7 @@ impl Client {
                 baseline
                     .region
                     .into_iter()
-                    .for_each(|region| model.shown.entry(region).or_default().union_with(&shown));
+                    .for_each(|region| model.shown_writes.entry(region).or_default().union_with(&shown));
             }
             Err((check, message)) => {
                 // A record that shows an erased write, or exists though erased, violates `Removal` instead.

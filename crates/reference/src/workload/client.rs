@@ -135,7 +135,7 @@ impl Client {
 
     /// Returns whether to skip an erasure or a copy. A move of the tenant waits for them, so most are skipped during
     /// one.
-    pub fn yields_to_move(&mut self) -> bool {
+    pub fn should_skip_during_move(&mut self) -> bool {
         let is_moving = self.model().is_moving();
         is_moving && self.random.chance(85)
     }
@@ -175,7 +175,10 @@ impl Client {
         let mut applied = region.map(|region| model.applied(region)).unwrap_or_default();
         self.session.iter().for_each(|(_, visible)| applied.union_with(visible));
         let mut visible = applied.clone();
-        region.and_then(|region| model.shown.get(&region)).into_iter().for_each(|shown| visible.union_with(shown));
+        region
+            .and_then(|region| model.shown_writes.get(&region))
+            .into_iter()
+            .for_each(|shown| visible.union_with(shown));
         let settled_version = model.tables[table].settled_version(node);
         let discard_states = [model.discard_state, model.tables[table].discard_state];
         // The node that has shown a changed table may not be the one that serves the next relayed request.

@@ -28,14 +28,14 @@ fn discard_state(model: &mut TenantModel, target: DiscardTarget) -> &mut Discard
 impl Client {
     /// Discards and restores until the run is over, or the tenant may be deleted.
     pub async fn run_discards(mut self) {
-        let mut may_hold = self.has_feature(Feature::LegalHolds);
+        let mut may_toggle_hold = self.has_feature(Feature::LegalHolds);
         while self.pause(200, 2_500).await && !self.model().discard_state.may_be_discarded {
             self.switch_region();
             if self.has_feature(Feature::LegalHolds) && self.model().is_moving() {
                 self.request_hold_release().await;
             }
             match self.random.below(5) {
-                0 if may_hold => may_hold = self.toggle_hold().await,
+                0 if may_toggle_hold => may_toggle_hold = self.toggle_hold().await,
                 1 | 2 if self.has_feature(Feature::TenantDeletion) && self.is_deletable_tenant() => {
                     self.discard_and_restore(None, &mut false).await
                 }
@@ -44,7 +44,7 @@ impl Client {
                         .random_table(TableRole::Notes)
                         .filter(|table| !self.model().tables[*table].discard_state.may_be_discarded);
                     match table {
-                        Some(_) => self.discard_and_restore(table, &mut may_hold).await,
+                        Some(_) => self.discard_and_restore(table, &mut may_toggle_hold).await,
                         None => self.create_table().await,
                     }
                 }
@@ -118,7 +118,7 @@ impl Client {
     }
 
     /// Discards data, and restores it at a random time before or after its retention ends.
-    async fn discard_and_restore(&mut self, target: DiscardTarget, may_hold: &mut bool) {
+    async fn discard_and_restore(&mut self, target: DiscardTarget, may_toggle_hold: &mut bool) {
         let tenant = self.tenant().name;
         let [discard, restore] = match target {
             Some(table) => {
@@ -144,8 +144,8 @@ impl Client {
             }
             RequestOutcome::Unknown => return,
         }
-        if *may_hold && self.random.chance(30) {
-            *may_hold = self.toggle_hold().await;
+        if *may_toggle_hold && self.random.chance(30) {
+            *may_toggle_hold = self.toggle_hold().await;
         }
         let retention_ms = u64::try_from(self.run.swarm.discard_retention.as_millis()).unwrap_or(0);
         let delay_ms_max = if self.random.chance(15) { retention_ms * 2 } else { retention_ms * 3 / 4 };

@@ -284,7 +284,7 @@ impl Operator {
         // The data grows with the age of the run, and the simulator copies it in tiny pieces: over a slow link,
         // hardly faster than the clients write at their longest delay.
         let hard_deadline = Instant::now() + CHANGE_TIMEOUT_MIN.max(4 * self.run.now());
-        let mut seen = BTreeSet::new();
+        let mut seen_progress = BTreeSet::new();
         let is_cancelled = loop {
             let node = self.random_node();
             let failure = self.refresh_view(node).await.err().map(|error| format!("; {error}")).unwrap_or_default();
@@ -296,7 +296,7 @@ impl Operator {
                 progress = self.view.describe_progress();
                 self.log(&progress);
                 // Returning to an earlier state does not count as progress.
-                if seen.insert(progress.clone()) {
+                if seen_progress.insert(progress.clone()) {
                     deadline = self.deadline().min(hard_deadline);
                 }
             }

@@ -40,7 +40,7 @@ impl Client {
                 70..79 => self.purge_as_random_role(number).await,
                 79..86 => self.change_lock(number).await,
                 86..92 => self.race_purge_and_hold().await,
-                92..95 if self.has_feature(Feature::Erasures) && !self.yields_to_move() => {
+                92..95 if self.has_feature(Feature::Erasures) && !self.should_skip_during_move() => {
                     self.erase_name(number).await
                 }
                 95.. => self.probe_bucket_access(number).await,

@@ -39,9 +39,9 @@ pub struct WorkloadReport {
     /// The routes on which a request succeeded.
     pub routes: BTreeSet<Route>,
     /// Texts of erased data, which no node may store any more.
-    pub erased: Vec<String>,
+    pub erased_texts: Vec<String>,
     /// The ids of recordings that were purged after all faults had ended. No node may keep their files.
-    pub purged: Vec<String>,
+    pub purged_recording_ids: Vec<String>,
 }
 
 /// The outcome of a request, as far as the client can know it.

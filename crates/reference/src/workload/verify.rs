@@ -94,7 +94,7 @@ async fn wait_for_tenant_erasure(client: &Client) -> CheckResult {
     // A hold that was requested without a response may have come after the deletion, and cannot be ended any more.
     if !client.model().has_uncertain_hold {
         run.retry(&check_ended).await.map_err(|error| (Check::Removal, error))?;
-        run.report.lock().erased.push(format!("{name}~"));
+        run.report.lock().erased_texts.push(format!("{name}~"));
     }
     Ok(())
 }
@@ -320,7 +320,7 @@ impl Client {
         let model = self.model();
         // The caller searches the nodes' storage for these tags. An erasure does not reach an unfinished copy.
         let uncopied = erased.into_iter().filter(|((table, _), _)| !model.tables[*table].is_copied);
-        self.run.report.lock().erased.extend(uncopied.flat_map(|(_, tags)| tags));
+        self.run.report.lock().erased_texts.extend(uncopied.flat_map(|(_, tags)| tags));
         Ok(())
     }
 }

@@ -129,7 +129,7 @@ impl Client {
         let mut pending = self.start_write(operations);
         let call = self.build_write_call(&pending);
         let mut node = pending.baselines[0].node;
-        let mut is_unknown = false;
+        let mut has_unknown_outcome = false;
         for _ in 0..ATTEMPTS_MAX {
             match self.run.send(node, &call).await {
                 RequestOutcome::Done(response) => {
@@ -137,13 +137,13 @@ impl Client {
                     return true;
                 }
                 // The first attempt may still be on its way.
-                RequestOutcome::Refused(_) if is_unknown => return false,
+                RequestOutcome::Refused(_) if has_unknown_outcome => return false,
                 RequestOutcome::Refused(response) => {
                     self.check_refusal(&pending, &call, &response);
                     break;
                 }
-                RequestOutcome::Unavailable if !is_unknown => break,
-                RequestOutcome::Unavailable | RequestOutcome::Unknown => is_unknown = true,
+                RequestOutcome::Unavailable if !has_unknown_outcome => break,
+                RequestOutcome::Unavailable | RequestOutcome::Unknown => has_unknown_outcome = true,
             }
             self.pause(100, 1_500).await;
             // A region that has lost its disks does not know the idempotency key.
@@ -154,7 +154,7 @@ impl Client {
             pending.is_retried = true;
         }
         // After an attempt with an unknown outcome, the write may still take effect at any time.
-        self.model().writes[pending.id].is_refused = !is_unknown;
+        self.model().writes[pending.id].is_refused = !has_unknown_outcome;
         self.fail_over();
         false
     }

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn spliced_batch_equals_encoded_command() {
+    fn read_audit_batch_bytes_equal_normally_encoded_command() {
         // A length from 128 on takes two bytes.
         for count in [1, 127, 128, BATCH_ENTRIES_MAX] {
             let mut queue = open_queue(&MemoryJournalStore::default(), 7);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn only_identical_unsent_reads_share_entry() {
+    fn only_matching_unsent_reads_share_one_audit_entry() {
         let mut queue = open_queue(&MemoryJournalStore::default(), 1);
         for (user, key, request) in
             [("ann", "a", None), ("bob", "b", None), ("ann", "]\"", None), ("ann", "d", Some("1"))]
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn entry_is_limited_in_reads_and_bytes() {
+    fn shared_audit_entry_is_limited_by_read_count_and_size() {
         for (key_bytes, expected) in [(1, [PAGE_RECORDS_MAX, 1]), (LIST_BYTES_MAX / 4, [4, 1])] {
             let mut queue = open_queue(&MemoryJournalStore::default(), 1);
             for _ in 0..expected.iter().sum() {
@@ -309,7 +309,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(128))]
 
         #[test]
-        fn reads_are_logged_once_despite_losses_and_restarts(
+        fn reads_are_audited_once_despite_lost_batches_and_restarts(
             steps in proptest::collection::vec((0..12_u8, 0..3_u8), 0..120),
         ) {
             let journals = MemoryJournalStore::default();

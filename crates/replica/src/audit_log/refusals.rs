@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn first_refusal_is_written_and_repeats_counted() {
+    fn first_rejection_is_audited_and_repeats_are_only_counted() {
         let refusals = RefusalCounter::default();
         let second = Duration::from_secs(1);
         assert!(refusals.count(second, refusal_key("a", 1), AuditDraft::new(audit::Action::SessionRefused)).is_some());
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn many_addresses_are_counted_in_bounded_memory() {
+    fn rejections_from_many_addresses_are_counted_in_bounded_memory() {
         let refusals = RefusalCounter::default();
         let now = Duration::ZERO;
         let draft = || AuditDraft { address: Some("x".into()), ..AuditDraft::new(audit::Action::SessionRefused) };

@@ -48,14 +48,14 @@ impl AuthorizedTable {
         self.details.as_ref()?.rules.get(&field)
     }
     /// Returns the fields whose type or merge rule was changed.
-    pub fn evolved_fields(&self) -> &FieldHistories {
-        static NO_EVOLVED_FIELDS: FieldHistories = FieldHistories::new();
-        self.details.as_ref().map_or(&NO_EVOLVED_FIELDS, |details| &details.evolved)
+    pub fn field_histories(&self) -> &FieldHistories {
+        static NO_FIELD_HISTORIES: FieldHistories = FieldHistories::new();
+        self.details.as_ref().map_or(&NO_FIELD_HISTORIES, |details| &details.evolved)
     }
     /// Returns whether `stored_id`, the id under which an operation stores a value, is `field` or one of its slots.
     pub fn is_slot_of(&self, field: FieldId, stored_id: FieldId) -> bool {
-        let evolved = self.evolved_fields().get(&field);
-        field == stored_id || evolved.is_some_and(|field| field.slots.iter().any(|slot| slot.id == stored_id))
+        let history = self.field_histories().get(&field);
+        field == stored_id || history.is_some_and(|field| field.slots.iter().any(|slot| slot.id == stored_id))
     }
     /// Returns the fields that determine entity tags, or `None` if the session may see all fields.
     pub fn visible_fields(&self) -> Option<BTreeSet<FieldId>> {
@@ -64,7 +64,7 @@ impl AuthorizedTable {
     /// Returns the names of the fields by field id and by slot id, for the audit log.
     pub fn field_names(&self) -> BTreeMap<FieldId, String> {
         let slots =
-            |field: &Field| self.evolved_fields().get(&field.id).map(|field| field.slots.clone()).unwrap_or_default();
+            |field: &Field| self.field_histories().get(&field.id).map(|field| field.slots.clone()).unwrap_or_default();
         let ids = |field: &Field| slots(field).into_iter().map(|slot| slot.id).chain([field.id]);
         let ids_with_name = |field| ids(field).map(|id| (id, field.name.clone())).collect::<Vec<_>>();
         self.table.fields.iter().flat_map(ids_with_name).collect()

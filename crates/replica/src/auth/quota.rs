@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn stream_waits_without_blocking_requests() {
+    fn stream_waits_for_byte_quota_without_blocking_other_requests() {
         let usage = QuotaUsage::default();
         let quota = Quota { bytes_per_second: Some(1_000), ..Quota::default() };
         assert_eq!(usage.try_spend_stream_bytes(millis(0), TENANT, quota, 750), Ok(()));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn large_response_delays_later_requests() {
+    fn response_exceeding_byte_quota_blocks_requests_until_refill() {
         let usage = QuotaUsage::default();
         let quota = Quota { bytes_per_second: Some(1_000), ..Quota::default() };
         assert_eq!(usage.admit(millis(0), TENANT, quota), Ok(millis(0)));

@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn capable_node_is_preferred_even_if_drained() {
+    fn task_assignment_prefers_capable_node_even_if_draining() {
         let offer = |id, tasks: &[(&str, bool)]| {
             (NodeId::new(id), tasks.iter().map(|(task, is_capable)| (task.to_string(), *is_capable)).collect())
         };
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_leave_dead_nodes_and_rebalance_after_delay() {
+    fn scheduler_reassigns_tasks_of_dead_nodes_and_rebalances_later() {
         let start = Instant::now();
         let tasks: BTreeSet<String> = ["a", "b", "c", "d"].map(str::to_owned).into();
         let scheduler = || LeaseScheduler { leader_since: start, live: BTreeSet::new(), changed_at: start };

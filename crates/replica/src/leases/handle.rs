@@ -178,16 +178,16 @@ fn split_checkpoint(rows: Vec<RowUpdate>, writes: Vec<RecordTransaction>) -> (Ve
         }
         size_bytes += size;
     };
-    for transact in writes {
-        let size = transact.operations.iter().map(estimated_size).sum();
+    for transaction in writes {
+        let size = transaction.operations.iter().map(estimated_size).sum();
         if size > ITEM_BYTES_MAX {
             let description =
-                transact.operations.first().map_or("a transaction", |operation| operation.resource.as_str());
+                transaction.operations.first().map_or("a transaction", |operation| operation.resource.as_str());
             oversized.push(format!("{description} has {size} bytes"));
             continue;
         }
         reserve(size, &mut part);
-        part.1.push(transact);
+        part.1.push(transaction);
     }
     for row in rows {
         let size = row.0.len() + row.1.as_ref().map_or(0, Vec::len);
@@ -249,7 +249,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn split_bounds_parts_and_drops_only_oversized_rows(sizes in proptest::collection::vec(0..6_000_000_usize, 0..12)) {
+        fn splitting_checkpoint_limits_part_size_and_drops_only_oversized_rows(sizes in proptest::collection::vec(0..6_000_000_usize, 0..12)) {
             let rows: Vec<RowUpdate> = (0..).zip(&sizes).map(|(key, size)| (vec![key], Some(vec![7; *size]))).collect();
             let (parts, oversized) = split_checkpoint(rows.clone(), Vec::new());
             let too_large = |row: &&RowUpdate| row.1.as_ref().is_some_and(|value| value.len() + 1 > ITEM_BYTES_MAX);

@@ -185,14 +185,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn batch_lingers_until_count_or_deadline() {
+    async fn command_batch_waits_until_expected_count_or_deadline() {
         assert_eq!(gather_with_arrivals(&[0, 1, 2, 3], None).await, (1, 0));
         assert_eq!(gather_with_arrivals(&[0, 1, 2, 3], Some((3, 4))).await, (3, 2));
         assert_eq!(gather_with_arrivals(&[0, 1, 2, 3], Some((9, 4))).await, (4, 4));
     }
 
     #[test]
-    fn partial_results_reach_only_executed_submissions() {
+    fn partly_executed_batch_replies_only_to_executed_submissions() {
         let mut batch = CommandBatch::default();
         let mut responses = [1, 3, 1].map(|count| {
             let (reply, response) = oneshot::channel();

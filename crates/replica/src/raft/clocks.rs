@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_local_clock_is_overruled() {
+    fn cluster_clock_uses_peers_time_when_local_clock_is_wrong() {
         let manual = Arc::new(ManualClock::default());
         manual.advance(NOON_MS);
         let clocks = ClusterClock::new(Arc::clone(&manual) as Arc<dyn Clock>);
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn tie_of_two_clocks_follows_previous_time() {
+    fn cluster_clock_breaks_two_node_tie_by_previously_agreed_time() {
         let manual = Arc::new(ManualClock::default());
         manual.advance(NOON_MS);
         let clocks = ClusterClock::new(Arc::clone(&manual) as Arc<dyn Clock>);
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn newest_feature_version_needs_all_peers() {
+    fn newest_feature_version_is_used_only_if_all_peers_support_it() {
         let clocks = ClusterClock::new(Arc::new(ManualClock::default()));
         let others = [NodeId::new(2), NodeId::new(3)];
         assert_eq!(clocks.common_feature_version([]), FeatureVersion::NEWEST, "alone");
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_response_is_not_mistaken_for_skew() {
+    fn slow_peer_response_is_not_mistaken_for_clock_skew() {
         for (outbound_ms, return_ms, ahead_ms) in
             [(990, 1, 0), (1, 990, 0), (990, 1, 50), (140, 140, 260), (990, 1, 5_000)]
         {

@@ -80,7 +80,7 @@ mod tests {
     use model::duration::DAY_MS;
 
     #[test]
-    fn fast_wall_clock_is_capped_by_log() {
+    fn wall_clock_ahead_is_capped_by_raft_log_time() {
         let log_clock = LogClock::default();
         let clock_at = |wall_ms, monotonic_ms| FixedClock { wall_ms, monotonic_ms };
         assert_eq!(log_clock.now_ms(&clock_at(DAY_MS, 0)), DAY_MS, "no entry was applied yet");
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn replayed_entries_do_not_turn_time_back() {
+    fn replayed_raft_entries_do_not_turn_log_clock_back() {
         let log_clock = LogClock::default();
         let clock = FixedClock { wall_ms: 5 * DAY_MS, monotonic_ms: 10 };
         log_clock.observe(&clock, 5 * DAY_MS);

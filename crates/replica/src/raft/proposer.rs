@@ -249,7 +249,7 @@ impl BatchSender {
                 Ok(executed) => batch.respond(executed),
                 Err(SubmitError::NoLeader) if Instant::now() < deadline => {
                     has_failed = true;
-                    let leader_changed = changes.wait_for(|pulse| pulse.leader != leader);
+                    let leader_changed = changes.wait_for(|leadership| leadership.leader != leader);
                     // A group that has stopped responds at once with an error, which must not end the pause.
                     tokio::select! {
                         biased;
@@ -274,7 +274,7 @@ impl BatchSender {
         let mut changes = self.group.watch_leadership();
         let located = tokio::select! {
             biased;
-            true = async { changes.wait_for(|pulse| pulse.leader != known_leader).await.is_ok() } => None,
+            true = async { changes.wait_for(|leadership| leadership.leader != known_leader).await.is_ok() } => None,
             located = self.locator.find(self.id) => located,
         };
         let leader = located.filter(|holder| holder.is_leader).ok_or(SubmitError::NoLeader)?.node;
@@ -391,7 +391,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forwarded_commands_decode_with_or_without_suffix() {
+    fn forwarded_commands_decode_with_or_without_legacy_trailing_byte() {
         let forwarded = ForwardedCommands { group: GroupId::new(5), commands: vec!["ab".into()] };
         assert_eq!(forwarded.encode(), [1, 5, 1, 2, b'a', b'b']);
         for request in [&[1, 5, 1, 2, b'a', b'b'][..], &[1, 5, 1, 2, b'a', b'b', 1]] {
@@ -401,7 +401,7 @@ mod tests {
 
     // Invariant (order): A command that was sent to a leader and got no response is never sent again.
     #[test]
-    fn only_unreachable_or_refused_calls_are_retried() {
+    fn proposal_is_retried_only_if_leader_was_unreachable_or_refused() {
         let node = NodeId::new(1);
         let cases = [
             (LinkError::Unreachable(node), SubmitError::NoLeader),
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn only_largest_results_are_dropped_to_fit() {
+    fn oversized_batch_response_drops_only_its_largest_results() {
         let result = |size_bytes: usize| Bytes::from(vec![7; size_bytes]);
         let sizes = |results: Vec<Bytes>| results.iter().map(Bytes::len).collect::<Vec<_>>();
         let third = RESULTS_BYTES_MAX / 3;

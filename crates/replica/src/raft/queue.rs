@@ -62,18 +62,18 @@ pub(super) fn fair_queue<T>() -> (QueueSender<T>, QueueReceiver<T>) {
 }
 
 impl<T> QueueSender<T> {
-    pub fn push(&self, source: Lane, item: T) -> Result<(), EnqueueError> {
+    pub fn push(&self, lane: Lane, item: T) -> Result<(), EnqueueError> {
         let mut state = self.0.state.lock();
         if state.is_closed {
             return Err(EnqueueError::Closed);
         }
         let state = &mut *state;
-        if state.length >= LENGTH_MAX || state.lanes.get(&source).map_or(0, VecDeque::len) >= LANE_LENGTH_MAX {
+        if state.length >= LENGTH_MAX || state.lanes.get(&lane).map_or(0, VecDeque::len) >= LANE_LENGTH_MAX {
             return Err(EnqueueError::Full);
         }
-        let items = state.lanes.entry(source).or_default();
+        let items = state.lanes.entry(lane).or_default();
         if items.is_empty() {
-            state.round_robin.push_back(source);
+            state.round_robin.push_back(lane);
         }
         items.push_back(item);
         state.length += 1;
@@ -86,14 +86,14 @@ impl<T> QueueReceiver<T> {
     /// Returns the first item of the next lane, if there is one.
     pub(super) fn try_next(&mut self) -> Option<T> {
         let state = &mut *self.0.state.lock();
-        let source = state.round_robin.pop_front()?;
-        let items = state.lanes.get_mut(&source)?;
+        let lane = state.round_robin.pop_front()?;
+        let items = state.lanes.get_mut(&lane)?;
         let item = items.pop_front();
         assert!(item.is_some(), "an empty lane is in the round robin");
         if items.is_empty() {
-            state.lanes.remove(&source);
+            state.lanes.remove(&lane);
         } else {
-            state.round_robin.push_back(source);
+            state.round_robin.push_back(lane);
         }
         state.length -= 1;
         item
@@ -135,7 +135,7 @@ mod tests {
 
     // Invariant (tenants): Commands wait behind those of their own tenant only.
     #[test]
-    fn full_lane_does_not_delay_others() {
+    fn full_queue_of_one_tenant_does_not_delay_others() {
         let (sender, mut receiver) = fair_queue();
         for number in 0..LANE_LENGTH_MAX {
             sender.push(tenant(1), (1, number)).unwrap();
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn push_wakes_waiting_receiver() {
+    async fn fair_queue_push_wakes_waiting_receiver() {
         let (sender, mut receiver) = fair_queue();
         let (item, pushed) = tokio::join!(receiver.next(), async { sender.push(tenant(1), 7) });
         assert_eq!((item, pushed), (7, Ok(())));

@@ -28,7 +28,7 @@ const RECIPIENT_REQUIRED: &str = "this tenant's records leave only for a registe
 /// A part of a response that has keys or values of records.
 pub trait Exportable: Serialize + Send + Sync {
     /// Masks them. Returns whether anything was masked.
-    fn mask(&mut self, inspection: &mut Masker) -> bool;
+    fn mask(&mut self, masker: &mut Masker) -> bool;
 
     /// Returns the number of records that it counts as.
     fn record_count(&self) -> u64 {
@@ -121,8 +121,8 @@ impl Node {
 
     fn mask_list<T: Exportable>(&self, requester: &Requester, tenant: &Tenant, items: &mut [T]) {
         if self.masks_lists(requester, tenant) && self.recipient(requester).is_none() {
-            let mut inspection = Masker::except([]);
-            items.iter_mut().for_each(|item| _ = item.mask(&mut inspection));
+            let mut masker = Masker::except([]);
+            items.iter_mut().for_each(|item| _ = item.mask(&mut masker));
         }
     }
 
@@ -200,14 +200,14 @@ impl Node {
             Ok(registered) => registered,
             Err(detail) => return Err(self.refuse_export(requester, tenant, recipient_name, detail).await),
         };
-        let mut inspection =
+        let mut masker =
             registered.map_or_else(Masker::disabled, |registered| Masker::except(registered.entry.list("categories")));
         let mut amount = DeliveryAmount {
             categories: categories.iter().map(|element| (*element).to_owned()).collect(),
             ..DeliveryAmount::default()
         };
         for item in items {
-            amount.masked += u64::from(item.mask(&mut inspection));
+            amount.masked += u64::from(item.mask(&mut masker));
             amount.bytes += serde_json::to_vec(&*item).map_or(0, |json| json.len() as u64);
             amount.records += 1;
         }
@@ -224,7 +224,7 @@ impl Node {
                 &values,
             );
             if amount.masked > 0 {
-                let refused = Some(format!("masked: {}", inspection.summary()));
+                let refused = Some(format!("masked: {}", masker.summary()));
                 self.write_audit(
                     tenant.id,
                     AuditDraft { action: audit::Action::TransferMask, refused, ..draft.clone() },
@@ -275,27 +275,27 @@ fn recipient_resource(tenant: &Tenant, recipient: &str) -> String {
     format!("tenants/{}/recipients/{recipient}", tenant.name)
 }
 
-fn mask_fields(fields: &mut Fields, inspection: &mut Masker) -> bool {
-    fields.values_mut().map(|value| inspection.mask_json(value)).filter(|is_masked| *is_masked).count() > 0
+fn mask_fields(fields: &mut Fields, masker: &mut Masker) -> bool {
+    fields.values_mut().map(|value| masker.mask_json(value)).filter(|is_masked| *is_masked).count() > 0
 }
 
 impl Exportable for RecordView {
-    fn mask(&mut self, inspection: &mut Masker) -> bool {
-        inspection.mask_text(&mut self.key) | mask_fields(&mut self.fields, inspection)
+    fn mask(&mut self, masker: &mut Masker) -> bool {
+        masker.mask_text(&mut self.key) | mask_fields(&mut self.fields, masker)
     }
 }
 
 impl Exportable for VersionView {
-    fn mask(&mut self, inspection: &mut Masker) -> bool {
-        self.record.as_mut().is_some_and(|record| record.mask(inspection))
+    fn mask(&mut self, masker: &mut Masker) -> bool {
+        self.record.as_mut().is_some_and(|record| record.mask(masker))
     }
 }
 
 impl Exportable for ChangeView {
-    fn mask(&mut self, inspection: &mut Masker) -> bool {
+    fn mask(&mut self, masker: &mut Masker) -> bool {
         let records = self.record.iter_mut().chain(self.old.iter_mut().chain(&mut self.new).flatten());
-        let masked = records.map(|record| record.mask(inspection)).filter(|is_masked| *is_masked).count();
-        inspection.mask_text(&mut self.key) || masked > 0
+        let masked = records.map(|record| record.mask(masker)).filter(|is_masked| *is_masked).count();
+        masker.mask_text(&mut self.key) || masked > 0
     }
 }
 
@@ -304,20 +304,20 @@ impl Exportable for Duplicate {
         self.keys.len() as u64
     }
 
-    fn mask(&mut self, inspection: &mut Masker) -> bool {
-        let keys = self.keys.iter_mut().map(|key| inspection.mask_text(key)).filter(|is_masked| *is_masked).count();
-        mask_fields(&mut self.fields, inspection) || keys > 0
+    fn mask(&mut self, masker: &mut Masker) -> bool {
+        let keys = self.keys.iter_mut().map(|key| masker.mask_text(key)).filter(|is_masked| *is_masked).count();
+        mask_fields(&mut self.fields, masker) || keys > 0
     }
 }
 
 impl Exportable for ConflictView {
-    fn mask(&mut self, inspection: &mut Masker) -> bool {
-        inspection.mask_text(&mut self.key) | inspection.mask_json(&mut self.lost) | inspection.mask_json(&mut self.won)
+    fn mask(&mut self, masker: &mut Masker) -> bool {
+        masker.mask_text(&mut self.key) | masker.mask_json(&mut self.lost) | masker.mask_json(&mut self.won)
     }
 }
 
 impl Exportable for Obstacle {
-    fn mask(&mut self, inspection: &mut Masker) -> bool {
-        inspection.mask_text(&mut self.key) | self.same_as.as_mut().is_some_and(|key| inspection.mask_text(key))
+    fn mask(&mut self, masker: &mut Masker) -> bool {
+        masker.mask_text(&mut self.key) | self.same_as.as_mut().is_some_and(|key| masker.mask_text(key))
     }
 }

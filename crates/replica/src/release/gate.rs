@@ -73,7 +73,7 @@ impl TenantConsent {
 
     /// Returns whether a tenant also admits the session to the values of its records in the audit log.
     pub fn admits_values(&self, tenant: &str) -> bool {
-        self.admits_if(tenant, |id| self.control.instructs_security(id, self.now_ms).1)
+        self.admits_if(tenant, |id| self.control.security_purpose_access(id, self.now_ms).1)
     }
 
     fn admits_if(&self, tenant: &str, is_instructed: impl FnOnce(TenantId) -> bool) -> bool {

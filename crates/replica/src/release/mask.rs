@@ -22,7 +22,7 @@ pub fn mask_record<'a>(target: &AuthorizedTable, key: &str, record: &'a Record) 
     if target.restricted.contains(key) {
         return Cow::Owned(Record::default());
     }
-    let mut record = resolve_record(record, target.evolved_fields());
+    let mut record = resolve_record(record, target.field_histories());
     // Use the masked table instead of the mask, which may still name a retired field. The entity tags of writes are
     // also based on the table.
     let is_visible = |id: &FieldId| target.table.field_by_id(*id).is_some();
@@ -46,13 +46,13 @@ pub fn mask_record<'a>(target: &AuthorizedTable, key: &str, record: &'a Record) 
 pub fn encode_masking(target: &AuthorizedTable) -> Vec<u8> {
     let stock = target.details.iter().flat_map(|details| details.stock_fields(&target.table));
     let erased = Vec::from_iter(stock.map(|field| (field, Vec::from_iter(erased_stock_keys(target, field)))));
-    encode(&(&target.table.fields, visible_ids(target), target.restricted.keys(), target.evolved_fields(), erased))
+    encode(&(&target.table.fields, visible_ids(target), target.restricted.keys(), target.field_histories(), erased))
 }
 
 /// Returns whether [`mask_record`] changes no value of a record that is not restricted.
 pub fn preserves_values(target: &AuthorizedTable) -> bool {
     let mut stock = target.details.iter().flat_map(|details| details.stock_fields(&target.table));
-    target.evolved_fields().is_empty() && stock.all(|field| erased_stock_keys(target, field).next().is_none())
+    target.field_histories().is_empty() && stock.all(|field| erased_stock_keys(target, field).next().is_none())
 }
 
 /// Returns the keys under which each erasure may have overdrawn a stock.

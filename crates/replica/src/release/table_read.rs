@@ -130,6 +130,6 @@ pub fn highest_field_id(target: &AuthorizedTable) -> FieldId {
     let unmasked = target.tenant.tables.iter().filter(|table| table.id == target.table.id);
     let retired = target.details.iter().flat_map(|details| &details.retired);
     let fields = unmasked.flat_map(|table| &table.fields).chain(retired).map(|field| field.id);
-    let slots = target.evolved_fields().values().flat_map(|field| &field.slots).map(|slot| slot.id);
+    let slots = target.field_histories().values().flat_map(|field| &field.slots).map(|slot| slot.id);
     fields.chain(slots).max().unwrap_or_default()
 }

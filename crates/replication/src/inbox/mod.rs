@@ -139,11 +139,11 @@ impl Inbox {
     }
     /// Returns whether everything that the peer had when the stream started is committed here.
     pub fn has_caught_up(&self) -> bool {
-        self.catch_up_target.as_ref().is_some_and(|goal| self.missing_count(goal) == 0)
+        self.catch_up_target.as_ref().is_some_and(|target| self.missing_count(target) == 0)
     }
     /// Returns the partitions that the peer serves on this stream, once it has reported its versions.
     pub fn served_partitions(&self) -> impl Iterator<Item = PartitionId> {
-        self.catch_up_target.iter().flat_map(|goal| goal.keys().copied())
+        self.catch_up_target.iter().flat_map(|target| target.keys().copied())
     }
     fn missing_count(&self, heads: &PartitionVersions) -> u64 {
         let missing_in_partition = |(partition, heads): (&PartitionId, &VersionVector)| -> u64 {

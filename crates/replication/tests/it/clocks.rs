@@ -17,7 +17,7 @@ fn median_clock_breaks_ties_by_previous_time() {
 }
 
 #[test]
-fn stamps_follow_causality_despite_wall_clock() {
+fn timestamps_stay_causal_when_wall_clock_is_behind() {
     let seen = stamp::observe(Hlc::new(10, 0), Hlc::new(500, 7));
     assert!(stamp::next(seen, 20) > Hlc::new(500, 7));
     assert!(stamp::next_after(seen, seen, 20) > Hlc::new(500, 7));
@@ -27,7 +27,7 @@ fn stamps_follow_causality_despite_wall_clock() {
 }
 
 #[test]
-fn fast_clock_does_not_affect_later_stamps() {
+fn clock_far_ahead_does_not_affect_later_timestamps() {
     let hour_ms = 3_600_000;
     let ahead = Hlc::new(2 * hour_ms, 0);
     let correct_ms = hour_ms + 1_000;

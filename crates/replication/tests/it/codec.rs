@@ -10,7 +10,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn arbitrary_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..512)) {
+    fn change_and_message_decoders_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 0..512)) {
         for version in [None, Some(1)] {
             if let (Some(version), Some(first)) = (version, bytes.first_mut()) {
                 *first = version;
@@ -45,7 +45,7 @@ proptest! {
 }
 
 #[test]
-fn withheld_change_has_no_body() {
+fn change_without_content_has_no_body_and_less_weight() {
     let mut world = World::new(3, merge);
     let edits = vec![crate::world::RecordEdit::Set(0, 4_242_424_242)];
     world.run(&[crate::world::ScriptStep::Write { region: 0, wall_time: 1, key: 0, edits }]);
@@ -56,7 +56,7 @@ fn withheld_change_has_no_body() {
 }
 
 #[test]
-fn invalid_operations_are_rejected() {
+fn validate_ops_rejects_duplicates_empty_keys_and_counter_sets() {
     use model::{FieldId, MergeRule, TableId, Value};
     let table = TableId::new(1);
     let field = FieldId::new(1);
@@ -69,7 +69,7 @@ fn invalid_operations_are_rejected() {
 }
 
 #[test]
-fn source_kind_encoding_is_stable() {
+fn encoding_of_operations_and_pull_messages_is_stable() {
     use model::codec::encode;
     use model::{MergeRule, Origin, PartitionId, RegionId, Value};
     use replication::{ChangeBody, ChangeContent, OpKind};

@@ -11,7 +11,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn incremental_sum_equals_full_sum(steps in any_steps(3)) {
+    fn incremental_digest_sum_equals_recomputed_sum(steps in any_steps(3)) {
         let mut world = World::new(3, merge);
         world.run(&steps);
         world.deliver_all();
@@ -34,7 +34,7 @@ proptest! {
     }
 
     #[test]
-    fn sums_obey_group_laws(left in any::<[u8; 32]>(), right in any::<[u8; 32]>()) {
+    fn digest_sum_addition_is_commutative_and_invertible(left in any::<[u8; 32]>(), right in any::<[u8; 32]>()) {
         let left = DigestSum::from_digest(Digest::new(left));
         let right = DigestSum::from_digest(Digest::new(right));
         prop_assert_eq!(left.plus(right), right.plus(left));
@@ -45,7 +45,7 @@ proptest! {
 }
 
 #[test]
-fn comparison_returns_differing_buckets() {
+fn digest_comparison_returns_differing_buckets() {
     let sum = |n: u8| DigestSum::from_digest(Digest::hash(&[&[n]]));
     let left = BTreeMap::from([(1, sum(1)), (2, sum(2)), (3, sum(3))]);
     let right = BTreeMap::from([(2, sum(2)), (3, sum(9)), (7, sum(7)), (8, DigestSum::ZERO)]);

@@ -15,11 +15,11 @@ const FIELD: FieldId = FieldId::new(1);
 /// Returns a field of integers that had these merge rules, one after the other.
 fn field_with_rules(rules: &[MergeRule]) -> FieldHistories {
     let field = Field { id: FIELD, name: "n".into(), kind: FieldKind::Int, merge: rules[0] };
-    let mut evolved = FieldHistory::new(&field);
+    let mut history = FieldHistory::new(&field);
     for (index, rule) in rules.iter().enumerate().skip(1) {
-        evolved.change(FieldId::new(10 + index as u16), FieldKind::Int, *rule);
+        history.change(FieldId::new(10 + index as u16), FieldKind::Int, *rule);
     }
-    [(FIELD, evolved)].into()
+    [(FIELD, history)].into()
 }
 
 fn set(number: i64, merge: MergeRule) -> FieldWrite {
@@ -53,7 +53,7 @@ proptest! {
 
     // Invariant (convergence): A field that changes its merge rule keeps the values of all regions.
     #[test]
-    fn value_folds_writes_under_old_and_new_rules(
+    fn field_value_combines_writes_under_old_and_new_merge_rules(
         numbers in proptest::collection::vec((any::<bool>(), -9_i64..10), 1..9),
         order in Just((0..9_usize).collect::<Vec<_>>()).prop_shuffle(),
     ) {
@@ -80,7 +80,7 @@ proptest! {
 }
 
 #[test]
-fn overwrite_clears_older_slot() {
+fn overwriting_field_clears_value_stored_under_old_merge_rule() {
     let rules = [MergeRule::Lww, MergeRule::Max, MergeRule::Lww];
     let old = merge_writes(&[RegionWrite { known_rules: 1, write: set(7, MergeRule::Lww) }], &rules, &[0]);
     let mut fields = vec![(FIELD, set(8, MergeRule::Lww))];
@@ -96,7 +96,7 @@ fn overwrite_clears_older_slot() {
 }
 
 #[test]
-fn delete_removes_values_of_all_slots() {
+fn delete_removes_values_stored_under_every_merge_rule() {
     let rules = [MergeRule::Lww, MergeRule::Counter];
     let writes = [
         RegionWrite { known_rules: 1, write: set(7, MergeRule::Lww) },
@@ -112,7 +112,7 @@ fn delete_removes_values_of_all_slots() {
 }
 
 #[test]
-fn conflict_between_slots_is_reported_once() {
+fn conflict_across_merge_rule_change_is_reported_once() {
     let record_ref = RecordRef { tenant: TENANT, table: TABLE, key: "k" };
     let reset = FieldWrite::Reset { to: 2, observed: [].into(), is_new: false };
     for (rules, new, is_old_later, lost) in [
@@ -126,9 +126,10 @@ fn conflict_between_slots_is_reported_once() {
             [RegionWrite { known_rules: 1, write: set(1, rules[0]) }, RegionWrite { known_rules: 2, write: new }];
         writes.rotate_left(usize::from(is_old_later));
         let both = merge_writes(&writes, &rules, &[0, 1]);
-        let evolved = field_with_rules(&rules);
+        let field_histories = field_with_rules(&rules);
         let conflict_values = |old: &Record, are_concurrent: bool| -> Vec<_> {
-            let slot_conflicts = new_slot_conflicts(record_ref, (Some(old), &both), &evolved, |_, _| are_concurrent);
+            let slot_conflicts =
+                new_slot_conflicts(record_ref, (Some(old), &both), &field_histories, |_, _| are_concurrent);
             slot_conflicts
                 .into_iter()
                 .map(|conflict| (conflict.loser.value.unwrap(), conflict.winner.value.unwrap()))

@@ -144,19 +144,19 @@ fn conflicts_are_exact(merge: MergeFn) -> impl Fn(&[ScriptStep], &[usize]) -> Re
 
 // Invariant (convergence): Every causal order of delivery gives the same bytes.
 #[test]
-fn every_causal_order_converges() {
+fn regions_converge_under_any_causal_delivery_order() {
     assert_holds(800, converges(merge));
 }
 
 // Invariant (convergence): Counters count every increment once.
 #[test]
-fn counters_count_every_increment_once() {
+fn merged_counters_include_every_increment_once() {
     assert_holds(600, counters_are_exact(merge));
 }
 
 // Invariant (convergence): Every concurrent write that lost is listed as a conflict, and no other.
 #[test]
-fn conflicts_list_exactly_lost_concurrent_writes() {
+fn merge_reports_exactly_the_lost_concurrent_writes_as_conflicts() {
     assert_holds(800, conflicts_are_exact(merge));
 }
 
@@ -196,18 +196,18 @@ fn merge_without_conflicts(old: Option<&Record>, writer: WriteContext<'_>, op: &
 }
 
 #[test]
-fn laws_detect_wall_clock_ordering() {
+fn convergence_property_catches_wall_clock_ordering_bug() {
     assert_violated(3_000, converges(merge_by_wall_clock));
 }
 
 #[test]
-fn laws_detect_double_counting() {
+fn merge_properties_catch_double_counting_bug() {
     assert_violated(3_000, counters_are_exact(merge_counting_twice));
     assert_violated(3_000, converges(merge_counting_twice));
 }
 
 #[test]
-fn laws_detect_unreported_conflicts() {
+fn conflict_property_catches_unreported_conflicts() {
     assert_violated(3_000, conflicts_are_exact(merge_without_conflicts));
 }
 

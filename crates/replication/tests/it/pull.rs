@@ -261,7 +261,7 @@ proptest! {
 
     // Invariant (convergence): Each change is applied once and after its causes, whatever the links do.
     #[test]
-    fn faulty_links_apply_changes_once_in_causal_order(
+    fn changes_apply_once_in_causal_order_despite_faulty_links(
         steps in any_steps(3), events in any_events(), unreachable_peer in proptest::option::of(1usize..3),
     ) {
         let history = run_steps(&steps);
@@ -281,7 +281,7 @@ proptest! {
 }
 
 #[test]
-fn skipping_admission_applies_changes_twice() {
+fn changes_are_applied_twice_without_admission_check() {
     use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
     let config = ProptestConfig { cases: 3_000, failure_persistence: None, max_shrink_iters: 0, ..Default::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
@@ -330,7 +330,7 @@ fn step_inbox(inbox: &mut Inbox, now: StepTime, input: InboxInput) -> Vec<InboxE
 
 // Invariant (convergence): A gap in the sequence or a broken hash chain is refused.
 #[test]
-fn gap_or_broken_chain_restarts_stream() {
+fn inbox_restarts_stream_on_gap_or_broken_hash_chain() {
     let changes = &world_with_writes(3).changes[1];
     let (mut inbox, now) = connected_inbox();
     let effects = step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Changes(vec![changes[1].clone()])));
@@ -347,7 +347,7 @@ fn gap_or_broken_chain_restarts_stream() {
 }
 
 #[test]
-fn future_change_raises_alarm_and_is_proposed() {
+fn inbox_raises_alarm_but_accepts_change_with_future_timestamp() {
     let write = |wall| ScriptStep::Write { region: 1, wall_time: wall, key: 0, edits: vec![RecordEdit::Set(0, 1)] };
     let changes = run_steps(&[write(9_000), write(1_000)]).changes[1].clone();
     let (mut inbox, now) = connected_inbox();
@@ -363,7 +363,7 @@ fn future_change_raises_alarm_and_is_proposed() {
 }
 
 #[test]
-fn clock_quarantine_expires_without_future_changes() {
+fn clock_quarantine_expires_once_future_timestamps_stop() {
     let write =
         ScriptStep::Write { region: 1, wall_time: 400 * 86_400_000, key: 0, edits: vec![RecordEdit::Set(0, 1)] };
     let (mut inbox, now) = connected_inbox();
@@ -379,7 +379,7 @@ fn clock_quarantine_expires_without_future_changes() {
 }
 
 #[test]
-fn commit_sends_ack_and_returns_credit() {
+fn inbox_sends_ack_and_returns_credit_after_commit() {
     let change = world_with_writes(1).changes[1][0].clone();
     let (mut inbox, now) = connected_inbox();
     step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Changes(vec![change.clone()])));
@@ -397,7 +397,7 @@ fn commit_sends_ack_and_returns_credit() {
 }
 
 #[test]
-fn lag_is_known_after_peer_reports_heads() {
+fn inbox_knows_lag_once_peer_reports_its_versions() {
     let change = world_with_writes(1).changes[1][0].clone();
     let (mut inbox, now) = connected_inbox();
     assert_eq!((inbox.lag(), inbox.has_caught_up()), (None, false));
@@ -414,7 +414,7 @@ fn lag_is_known_after_peer_reports_heads() {
 }
 
 #[test]
-fn truncated_source_triggers_snapshot_then_resumes() {
+fn inbox_fetches_snapshot_when_peer_log_is_truncated() {
     let (mut inbox, now) = connected_inbox();
     let effects = step_inbox(
         &mut inbox,
@@ -430,7 +430,7 @@ fn truncated_source_triggers_snapshot_then_resumes() {
 }
 
 #[test]
-fn fenced_region_is_not_pulled() {
+fn inbox_does_not_pull_from_fenced_region() {
     let (mut inbox, now) = connected_inbox();
     assert_eq!(step_inbox(&mut inbox, now, InboxInput::Fence), vec![InboxEffect::Close]);
     assert_eq!((inbox.state(), inbox.next_deadline()), (LinkState::Fenced, None));
@@ -440,7 +440,7 @@ fn fenced_region_is_not_pulled() {
 }
 
 #[test]
-fn content_is_sent_only_to_allowed_regions() {
+fn change_content_is_sent_only_to_allowed_regions() {
     let history = world_with_writes(2);
     let heads = BTreeMap::from([(PARTITION, [(origin(1), 2)].into_iter().collect::<VersionVector>())]);
     let pull = ReceiverMessage::Pull {
@@ -507,7 +507,7 @@ fn content_is_sent_only_to_allowed_regions() {
 }
 
 #[test]
-fn stream_carries_only_requested_partitions() {
+fn pull_stream_carries_only_requested_partitions() {
     let history = world_with_writes(1);
     let other_partition = PartitionId::new(PARTITION.get() + 1);
     let heads = BTreeMap::from([(PARTITION, [(origin(1), 1)].into_iter().collect::<VersionVector>())]);
@@ -536,7 +536,7 @@ fn stream_carries_only_requested_partitions() {
 }
 
 #[test]
-fn catch_up_waits_for_absent_regions_changes() {
+fn inbox_lag_includes_relayed_changes_of_absent_regions() {
     let config = InboxConfig::new(GROUP, [PARTITION].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
     let mut inbox = Inbox::new(InboxConfig { absent_regions: [origin(2).region].into(), ..config }, []);
     let now = StepTime::default();
@@ -551,7 +551,7 @@ fn catch_up_waits_for_absent_regions_changes() {
 }
 
 #[test]
-fn admission_accepts_only_next_change() {
+fn admission_check_accepts_only_next_change_in_sequence() {
     let changes = &world_with_writes(3).changes[1];
     let version = VersionVector::new();
     let head = AppliedPosition { sequence: 1, chain: changes[0].chain };

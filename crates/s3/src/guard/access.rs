@@ -104,7 +104,7 @@ impl Authenticator {
 
     async fn admit(&self, request: &mut S3AccessContext<'_>) -> Result<()> {
         let verified = request.extensions_mut().get::<VerifiedRequest>().cloned();
-        let VerifiedRequest { access_key, withheld, .. } =
+        let VerifiedRequest { access_key, withheld_headers: withheld, .. } =
             verified.expect("only the relay calls the service that parses");
         let context = S3RequestContext::from_extensions(request.extensions_mut());
         let operation = self.operations.iter().find(|operation| operation.name == request.s3_op().name());

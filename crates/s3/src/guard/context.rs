@@ -14,7 +14,7 @@ pub struct S3RequestContext {
     /// Set once there is a session.
     pub(super) tenant: OnceLock<TenantId>,
     /// Whether each item of a list of versions is a delete marker, in their order.
-    pub markers: OnceLock<Vec<bool>>,
+    pub delete_marker_flags: OnceLock<Vec<bool>>,
     is_keep_alive_allowed: AtomicBool,
 }
 
@@ -25,7 +25,7 @@ impl S3RequestContext {
             body,
             operation: OnceLock::new(),
             tenant: OnceLock::new(),
-            markers: OnceLock::new(),
+            delete_marker_flags: OnceLock::new(),
             is_keep_alive_allowed: AtomicBool::new(false),
         }
     }

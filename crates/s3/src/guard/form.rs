@@ -122,7 +122,7 @@ impl Authenticator {
         let mut covered = vec!["policy", "x-amz-signature"];
         let mut sizes = (0, u64::MAX);
         for condition in &policy.conditions {
-            let (field, holds) = match condition {
+            let (field, is_satisfied) = match condition {
                 Condition::Eq { field, value } => (field, fields.get(field) == value),
                 Condition::StartsWith { field, prefix } => (
                     field,
@@ -136,7 +136,7 @@ impl Authenticator {
                     continue;
                 }
             };
-            if !holds {
+            if !is_satisfied {
                 return Err(access_denied(format!("Invalid according to Policy: the condition on {field} fails")));
             }
             covered.push(field);

@@ -33,7 +33,7 @@ impl FormData {
         let mut fields = BTreeMap::<String, String>::new();
         self.read_text_until(&delimiter).await?;
         loop {
-            let (name, path) = self.read_field_head().await?;
+            let (name, path) = self.read_field_header().await?;
             if name == "file" {
                 self.is_file_missing = path.as_deref() == Some("");
                 let file = path.as_deref().and_then(|path| path.rsplit(['/', '\\']).next()).unwrap_or("");
@@ -75,7 +75,7 @@ impl FormData {
             if self.buffer.starts_with(b"--") {
                 return Ok(());
             }
-            let (name, path) = self.read_field_head().await?;
+            let (name, path) = self.read_field_header().await?;
             let is_setting = ["x-amz-", "if-"].iter().any(|prefix| name.starts_with(prefix)) || name == "tagging";
             if is_setting || name == "file" || path.is_some_and(|path| !path.is_empty() && path != name) {
                 return Err(malformed_form());
@@ -84,10 +84,10 @@ impl FormData {
     }
 
     /// Reads the head of a field, and returns its name in lower case and the path of its file.
-    async fn read_field_head(&mut self) -> Result<(String, Option<String>)> {
-        let head = self.read_text_until(b"\r\n\r\n").await?;
+    async fn read_field_header(&mut self) -> Result<(String, Option<String>)> {
+        let header = self.read_text_until(b"\r\n\r\n").await?;
         let line =
-            head.lines().find(|line| line.to_ascii_lowercase().starts_with("content-disposition:")).unwrap_or("");
+            header.lines().find(|line| line.to_ascii_lowercase().starts_with("content-disposition:")).unwrap_or("");
         let name = header_parameter(line, "name").ok_or_else(malformed_form)?.to_ascii_lowercase();
         Ok((name, header_parameter(line, "filename").map(str::to_owned)))
     }
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn form_parsing_ignores_chunking_and_rejects_truncation() {
+    async fn multipart_form_parser_accepts_any_chunking_and_rejects_truncation() {
         for offset in 1..FORM.len() - 2 {
             assert_eq!(parse(FORM, offset).await, Some((Some("in/a; name=b".into()), b"\r\n--\r\n-b".into())));
             assert_eq!(parse(&FORM[..offset], 7).await, None);

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn longest_domain_wins_and_ambiguous_hosts_fail() {
+    fn s3_host_parsing_prefers_longest_domain_and_rejects_ambiguity() {
         let options = S3Options { domains: vec!["a.test".into(), "eu-1.a.test".into()], ..S3Options::default() };
         for host in ["a.test", "EU-1.a.test.:443", "[::1]:7403", "10.0.0.1"] {
             assert_eq!(options.addressing_style(host), AddressingStyle::Path);

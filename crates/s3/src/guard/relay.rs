@@ -65,7 +65,7 @@ pub struct VerifiedRequest {
     /// Set if the body is in `aws-chunked`.
     pub(super) trailers: Option<TrailingHeaders>,
     /// The headers that only the handlers read.
-    pub withheld: HeaderMap,
+    pub withheld_headers: HeaderMap,
 }
 
 #[async_trait::async_trait]
@@ -93,7 +93,7 @@ fn normalize_request(request: S3Request<Body>) -> Result<http::Request<Body>> {
     let names: Vec<_> =
         headers.keys().filter(|name| starts_with_any(name.as_str(), &WITHHELD_PREFIXES)).cloned().collect();
     let withheld = names.into_iter().filter_map(|name| headers.remove(&name).map(|value| (name, value))).collect();
-    extensions.insert(VerifiedRequest { access_key, trailers: trailing_headers, withheld });
+    extensions.insert(VerifiedRequest { access_key, trailers: trailing_headers, withheld_headers: withheld });
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
     let uri = format!("{}?{query}", uri.path()).parse().map_err(|_| EndpointError(Code::InvalidURI.into()))?;
     let (mut head, body) = http::Request::new(input).into_parts();
@@ -132,7 +132,7 @@ fn hoist_query_headers(query: &[(String, String)], method: &Method, headers: &mu
         if !is_header
             || SIGNATURE_PARAMETERS.contains(&&*name)
             || value.is_empty()
-            || is_placeholder(&name, value, is_by_sdk)
+            || is_placeholder_checksum(&name, value, is_by_sdk)
         {
             continue;
         }
@@ -149,7 +149,7 @@ fn hoist_query_headers(query: &[(String, String)], method: &Method, headers: &mu
 
 /// Returns whether this is the checksum of an empty body, which the SDK for JavaScript puts into every link that it
 /// signs. Its default is CRC32.
-fn is_placeholder(name: &str, value: &str, is_by_sdk: bool) -> bool {
+fn is_placeholder_checksum(name: &str, value: &str, is_by_sdk: bool) -> bool {
     let algorithm = Algorithm::ALL.into_iter().find(|algorithm| algorithm.header() == name);
     algorithm.is_some_and(|named| (is_by_sdk || named == Algorithm::Crc32) && named.hasher().finish().value == value)
 }

@@ -40,7 +40,7 @@ pub fn finalize(outcome: Result<HttpResponse>, context: &S3RequestContext) -> Ht
         headers::set(response.headers_mut(), "content-type", "application/xml");
     } else if response.headers().contains_key("content-range") {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-    } else if let Some(markers) = context.markers.get() {
+    } else if let Some(markers) = context.delete_marker_flags.get() {
         *response.body_mut() = interleave_versions(&body_text(&response), markers).into();
     } else if context.operation.get() == Some(&"GetObjectAttributes") {
         // In this document alone, an entity tag has no quotes.
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_and_markers_are_interleaved() {
+    fn s3_version_listing_interleaves_versions_and_delete_markers() {
         let [a, b] = ["a", "b"].map(|name| format!("<Version><VersionId>{name}</VersionId></Version>"));
         let marker = "<DeleteMarker>b</DeleteMarker>";
         assert_eq!(

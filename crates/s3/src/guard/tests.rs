@@ -219,7 +219,7 @@ fn stalled_body(start: &'static str) -> Body {
 }
 
 #[tokio::test]
-async fn unsigned_header_cannot_turn_upload_into_copy() {
+async fn s3_upload_with_unsigned_copy_source_header_is_denied() {
     let fixture = Fixture::new();
     for request in [presigned_request(0, ""), put_request(&[])] {
         fixture.expect_error(with_header(request, "x-amz-copy-source", "/calls/secret"), "AccessDenied").await;
@@ -228,7 +228,7 @@ async fn unsigned_header_cannot_turn_upload_into_copy() {
 }
 
 #[tokio::test]
-async fn link_expires_after_configured_time() {
+async fn presigned_link_is_rejected_when_expired_or_postdated() {
     let fixture = Fixture::new();
     assert_eq!(fixture.send(presigned_request(14 * 60, "&x-amz-meta-subject=7")).await.0, 200);
     assert!(fixture.expect_error(presigned_request(16 * 60, ""), "AccessDenied").await.contains("15 minutes"));
@@ -237,14 +237,14 @@ async fn link_expires_after_configured_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copy_link_does_not_store_empty_upload() {
+async fn presigned_link_with_copy_source_is_handled_as_copy() {
     let fixture = Fixture::new();
     fixture.send(presigned_request(0, "&x-amz-copy-source=calls%2Ftwo").map(|_| Body::empty())).await;
     assert_eq!(fixture.events(), ["copy"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn sigv2_and_unsigned_requests_fail_before_body() {
+async fn sigv2_and_unsigned_requests_are_rejected_without_reading_body() {
     let fixture = Fixture::new();
     let unsigned = |method: &str, uri: &str| Request::builder().method(method).uri(uri).body(stalled_body("")).unwrap();
     let old_link = unsigned("PUT", "/calls/one?AWSAccessKeyId=KEY&Expires=9999999999&Signature=x");
@@ -257,7 +257,7 @@ async fn sigv2_and_unsigned_requests_fail_before_body() {
 }
 
 #[tokio::test]
-async fn wrong_signatures_and_unknown_keys_are_audited() {
+async fn wrong_s3_signatures_and_unknown_access_keys_are_audited() {
     let fixture = Fixture::new();
     fixture.expect_error(with_header(presigned_request(0, ""), "host", "other.test"), "SignatureDoesNotMatch").await;
     let request = put_request(&[]);
@@ -267,7 +267,7 @@ async fn wrong_signatures_and_unknown_keys_are_audited() {
 }
 
 #[tokio::test]
-async fn body_must_match_declared_size_and_checksums() {
+async fn s3_body_must_match_declared_size_and_checksums() {
     let fixture = Fixture::new();
     let other_hash = "0".repeat(64);
     let other_md5 = [("content-md5", "AAAAAAAAAAAAAAAAAAAAAA==")];
@@ -298,7 +298,7 @@ async fn body_must_match_declared_size_and_checksums() {
 }
 
 #[tokio::test]
-async fn buffering_is_limited_per_request_and_globally() {
+async fn s3_body_buffering_is_limited_per_request_and_node() {
     let fixture = Fixture::new();
     let huge_signed_chunk = || {
         let line = format!("ffffffff;chunk-signature={}\r\n", "0".repeat(64)).leak();
@@ -331,7 +331,7 @@ async fn buffering_is_limited_per_request_and_globally() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stalled_upload_times_out_but_slow_succeeds() {
+async fn stalled_s3_upload_times_out_but_slow_upload_succeeds() {
     let fixture = Fixture::new();
     let started = Instant::now();
     fixture.expect_error(chunked_request(5, stalled_body("5\r\nhel")), "RequestTimeout").await;
@@ -344,7 +344,7 @@ async fn stalled_upload_times_out_but_slow_succeeds() {
 }
 
 #[tokio::test]
-async fn unsupported_settings_are_refused() {
+async fn unsupported_s3_headers_and_operations_return_not_implemented() {
     let fixture = Fixture::new();
     let harmless =
         [("x-amz-acl", "private"), ("x-amz-server-side-encryption", "AES256"), ("x-amz-storage-class", "STANDARD")];
@@ -363,7 +363,7 @@ async fn unsupported_settings_are_refused() {
 }
 
 #[tokio::test]
-async fn partial_uploads_are_refused() {
+async fn s3_upload_of_partial_byte_range_is_rejected() {
     let fixture = Fixture::new();
     for range in ["bytes 5-9/10", "bytes 0-4/10", "bytes 0-9/10", "bytes 0-4/*"] {
         fixture.expect_error(with_header(presigned_request(0, ""), "content-range", range), "NotImplemented").await;
@@ -383,7 +383,7 @@ async fn partial_uploads_are_refused() {
 }
 
 #[tokio::test]
-async fn repeated_and_query_headers_are_checked() {
+async fn s3_headers_are_validated_when_repeated_or_in_query() {
     let fixture = Fixture::new();
     for (name, value) in [("if-unmodified-since", "0"), ("x-amz-acl", "public-read"), ("x-amz-of-next-year", "1")] {
         for request in [
@@ -420,7 +420,7 @@ async fn repeated_and_query_headers_are_checked() {
 }
 
 #[tokio::test]
-async fn xml_with_unparsed_content_is_refused() {
+async fn lifecycle_xml_that_parser_would_misread_is_rejected() {
     let fixture = Fixture::new();
     for (rules, code) in [
         ("<Rules><Status>Enabled</Status></Rules>", "MalformedXML"),
@@ -437,7 +437,7 @@ async fn xml_with_unparsed_content_is_refused() {
 }
 
 #[test]
-fn corrupt_xml_never_panics() {
+fn s3_xml_validation_never_panics_on_corrupt_input() {
     let operation = super::OperationRules::new("DeleteObjects");
     let document = b"<D> <Object><Key>&lt;a</Key></Object></D>";
     assert!(operation.check_document(document).is_ok());
@@ -450,7 +450,7 @@ fn corrupt_xml_never_panics() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_copy_sends_keep_alive_before_result() {
+async fn slow_s3_copy_sends_keep_alive_whitespace_before_result() {
     let copy = signed_request("PUT /calls/two", "UNSIGNED-PAYLOAD", &[("x-amz-copy-source", "/calls/one")], "");
     let (status, document) = Fixture::new().send(copy).await;
     let (declaration, rest) = document.split_once("?>").unwrap();
@@ -459,14 +459,17 @@ async fn long_copy_sends_keep_alive_before_result() {
 }
 
 #[test]
-fn upgraded_cluster_keeps_legacy_defaults_until_configured() {
-    let mut access = Fixture::new().guard.access.clone();
-    access.options.domains = vec!["a.test".into()];
-    assert_eq!((access.link_minutes(), access.addressing_style("calls.a.test")), (15, AddressingStyle::Path));
-    access.options.link_minutes = Some(60);
-    access.options.has_all_domains = true;
+fn upgraded_cluster_keeps_legacy_s3_defaults_until_configured() {
+    let mut authenticator = Fixture::new().guard.authenticator.clone();
+    authenticator.options.domains = vec!["a.test".into()];
     assert_eq!(
-        (access.link_minutes(), access.addressing_style("calls.a.test")),
+        (authenticator.link_minutes(), authenticator.addressing_style("calls.a.test")),
+        (15, AddressingStyle::Path)
+    );
+    authenticator.options.link_minutes = Some(60);
+    authenticator.options.has_all_domains = true;
+    assert_eq!(
+        (authenticator.link_minutes(), authenticator.addressing_style("calls.a.test")),
         (60, AddressingStyle::VirtualHosted("calls".into()))
     );
 }

@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn weak_etags_count_only_for_if_none_match() {
+    fn weak_etags_are_used_for_if_none_match_only() {
         let parse_header = |name: &'static str, value: &str| {
             write_precondition(&HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())])).ok()
         };

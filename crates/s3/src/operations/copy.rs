@@ -36,7 +36,7 @@ pub async fn object(
     let mut destination = metadata::new_object(&input.key, &request.headers, user_metadata)?;
     let precondition = write_precondition(&request.headers)?;
     let requested = Algorithm::requested_in(&request.headers)?;
-    let replaces = replaces_metadata(input)?;
+    let is_metadata_replaced = replaces_metadata(input)?;
     let source = SourceObject::find(endpoint, requester, &input.copy_source, &request.headers, None).await?;
     let original = content(&source.version);
     let tags = match input.tagging_directive.as_ref().map(dto::TaggingDirective::as_str) {
@@ -49,7 +49,7 @@ pub async fn object(
             return Err(EndpointError::new(Code::InvalidArgument, "x-amz-tagging-directive must be COPY or REPLACE"));
         }
     };
-    if !replaces {
+    if !is_metadata_replaced {
         if !metadata::includes_user_metadata(&original.metadata, &destination.metadata)
             || !metadata::includes_headers(&original.metadata, &destination.metadata)
         {
@@ -143,9 +143,9 @@ impl SourceObject {
 
     /// Refuses a copy that would drop tags or metadata of its request. The error reveals something about the version,
     /// so it is audited as a view.
-    async fn refuse<T>(&self, endpoint: &Endpoint, requester: &Requester, needs: &str) -> Result<T> {
+    async fn refuse<T>(&self, endpoint: &Endpoint, requester: &Requester, requirement: &str) -> Result<T> {
         endpoint.recordings.audit_view(requester, &self.bucket, &self.version).await?;
-        Err(EndpointError::new(Code::InvalidRequest, format!("a copy with other {needs}: REPLACE")))
+        Err(EndpointError::new(Code::InvalidRequest, format!("a copy with other {requirement}: REPLACE")))
     }
 
     /// Streams the bytes into an upload, and returns it with their checksum.

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transfers_are_limited_per_tenant_and_node() {
+    fn concurrent_s3_transfers_are_limited_per_tenant_and_node() {
         let counts = TransferCounts::default();
         let take_all = |tenant| std::iter::from_fn(|| counts.try_acquire(TenantId::new(tenant))).collect::<Vec<_>>();
         let first = take_all(1);

@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn part_is_selected_by_position() {
+    fn s3_download_selects_part_by_position_not_upload_number() {
         let parts = [(3, 7), (9, 2)].map(|(number, size)| PartRef { id: Id([size; 16]), number, size: size.into() });
         assert_eq!(select_part(&parts, 2), Some(ByteSelection::Part(Id([2; 16]), 7..9)));
         assert_eq!([-1, 0, 3].map(|number| select_part(&parts, number)), [None, None, None]);

@@ -94,7 +94,7 @@ pub async fn versions(
     let page = endpoint.recordings.list_versions(requester, &bucket, &query, false).await?;
     let owner = endpoint.owner(requester);
     S3RequestContext::from_extensions(&request.extensions)
-        .markers
+        .delete_marker_flags
         .get_or_init(|| page.items.iter().map(|item| item.version.content().is_none()).collect());
     let (versions, markers): (Vec<_>, Vec<_>) = page.items.iter().partition(|item| item.version.content().is_some());
     let (next_name, next_id) = page.next.unzip();
@@ -260,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn url_encoding_preserves_slashes() {
+    fn url_encoding_of_listed_names_preserves_slashes() {
         assert_eq!(NameEncoding::Url.encode("+49 30/%2F\né"), "%2B49%2030/%252F%0A%C3%A9");
     }
 }

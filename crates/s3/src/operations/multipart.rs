@@ -36,7 +36,7 @@ pub async fn create(
         key: Some(input.key),
         upload_id: Some(upload.id.to_string()),
         checksum_type: upload.checksum.as_ref().map(checksum::checksum_type),
-        checksum_algorithm: upload.checksum.map(|chosen| chosen.algorithm.into()),
+        checksum_algorithm: upload.checksum.map(|checksum| checksum.algorithm.into()),
         server_side_encryption: Some(encryption()),
         ..Default::default()
     }))
@@ -66,7 +66,7 @@ pub async fn parts(
         part_number_marker: Some(after),
         next_part_number_marker: parts.last().map(|part| part.number.into()),
         checksum_type: upload.checksum.as_ref().map(checksum::checksum_type),
-        checksum_algorithm: upload.checksum.map(|chosen| chosen.algorithm.into()),
+        checksum_algorithm: upload.checksum.map(|checksum| checksum.algorithm.into()),
         storage_class: Some(StorageClass::from_static(StorageClass::STANDARD)),
         initiator: Some(dto::Initiator { display_name: owner.display_name.clone(), id: owner.id.clone() }),
         owner: Some(owner),
@@ -169,27 +169,31 @@ fn check_same_metadata(upload: &Upload, request_headers: &HeaderMap) -> Result<(
 /// Returns the checksum of the object that the parts make up, after comparing it with the client's.
 async fn object_checksum(completion: &UploadCompletion, request_headers: &HeaderMap) -> Result<Option<Checksum>> {
     let declared = Algorithm::declared_in(request_headers)?;
-    let chosen = match (&completion.upload.checksum, &declared) {
-        (Some(chosen), _) => Some(chosen.clone()),
+    let upload_checksum = match (&completion.upload.checksum, &declared) {
+        (Some(upload_checksum), _) => Some(upload_checksum.clone()),
         (None, Some((algorithm, _))) => choose_checksum(Some(*algorithm), request_headers)?,
         (None, None) => None,
     };
-    let Some((algorithm, chosen)) = chosen.as_ref().and_then(Algorithm::from_checksum).zip(chosen) else {
+    let Some((algorithm, upload_checksum)) =
+        upload_checksum.as_ref().and_then(Algorithm::from_checksum).zip(upload_checksum)
+    else {
         return Ok(None);
     };
     let value = |part: &UploadedPart| {
         let stored = part.checksum.as_ref().filter(|stored| Algorithm::from_checksum(stored) == Some(algorithm))?;
         Some((stored.value.clone(), part.blob.size))
     };
-    let is_as_chosen = declared.as_ref().is_none_or(|(declared, _)| *declared == algorithm)
+    let matches_upload_checksum = declared.as_ref().is_none_or(|(declared, _)| *declared == algorithm)
         && headers::text(request_headers, "x-amz-checksum-type")
-            .is_none_or(|kind| kind == checksum::checksum_type(&chosen).as_str());
-    let Some(parts) = completion.parts.iter().map(value).collect::<Option<Vec<_>>>().filter(|_| is_as_chosen) else {
+            .is_none_or(|kind| kind == checksum::checksum_type(&upload_checksum).as_str());
+    let Some(parts) =
+        completion.parts.iter().map(value).collect::<Option<Vec<_>>>().filter(|_| matches_upload_checksum)
+    else {
         let message = "the checksum of a completion must use the algorithm and type with which the upload was created";
         return Err(EndpointError::new(Code::InvalidRequest, message));
     };
     // Combining the CRCs of 10,000 parts is too much work for a thread that serves requests.
-    let combining = tokio::task::spawn_blocking(move || algorithm.combine(chosen.is_composite, &parts));
+    let combining = tokio::task::spawn_blocking(move || algorithm.combine(upload_checksum.is_composite, &parts));
     let combined = combining.await.map_err(|_| Problem::Internal)?;
     // Clients send a composite checksum with or without the number of parts.
     let is_match = |value: &str| value == combined.value || combined.value.split('-').next() == Some(value);

@@ -46,11 +46,11 @@ pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
     ]);
     let plan = plan.transform_up(|node| rewrite_count_distinct(node)?.transform_data(block_filter_pushdown))?.data;
     let plan = optimiser.optimize(plan, &OptimizerContext::new(), |_, _| {})?;
-    let output = plan.schema().columns().into_iter().collect();
-    let guarded = prune_columns(plan, &output)?.transform_up(|node| match node {
-        LogicalPlan::Filter(_) => {
-            node.map_expressions(|output| Ok(Transformed::yes(conjunction(split_conjunction_owned(output)))))
-        }
+    let output_columns = plan.schema().columns().into_iter().collect();
+    let guarded = prune_columns(plan, &output_columns)?.transform_up(|node| match node {
+        LogicalPlan::Filter(_) => node.map_expressions(|output_columns| {
+            Ok(Transformed::yes(conjunction(split_conjunction_owned(output_columns))))
+        }),
         LogicalPlan::Window(_) | LogicalPlan::Sort(_) | LogicalPlan::Aggregate(_) => node.map_children(make_opaque),
         _ => Ok(Transformed::no(node)),
     });

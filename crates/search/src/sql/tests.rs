@@ -214,7 +214,7 @@ fn supported_syntax() -> BTreeSet<String> {
 }
 
 #[test]
-fn all_supported_syntax_agrees_with_postgresql() {
+fn all_supported_sql_syntax_agrees_with_postgresql() {
     let mut unused_syntax = supported_syntax();
     let mut unused_overloads: Vec<_> = standard_overloads().collect();
     assert!(["SimilarTo", "FullOuter", "Intersect", "median"].iter().all(|item| unused_syntax.contains(*item)));
@@ -254,7 +254,7 @@ fn all_supported_syntax_agrees_with_postgresql() {
 }
 
 #[test]
-fn binder_uses_no_rest_patterns() {
+fn sql_binder_source_matches_every_ast_field_explicitly() {
     let source = binder_source();
     let rest_regex = Regex::new(r".*\.\.\s*\}").unwrap();
     let rest_patterns: Vec<&str> = rest_regex.find_iter(&source).map(|rest_patterns| rest_patterns.as_str()).collect();
@@ -274,7 +274,7 @@ mod slow {
     /// Any refusal passes here, because these queries use many unsupported features.
     #[test]
     #[ignore = "slow"]
-    fn regression_suite_agrees_with_postgresql() {
+    fn sql_results_match_postgresql_regression_suite() {
         assert!(super::compare_with_postgresql(&["regress.py"], &[""], |_, _| {}) > 1_500);
     }
 }

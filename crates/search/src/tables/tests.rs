@@ -76,7 +76,7 @@ fn query_rows(sql: &str) -> serde_json::Value {
 }
 
 #[test]
-fn result_reports_records_per_row() {
+fn sql_result_reports_how_many_records_feed_each_row() {
     let pivot = "max(key) FILTER (WHERE key = 'a') || max(key) FILTER (WHERE key = 'b')";
     for (sql, expected) in [
         ("SELECT * FROM calls ORDER BY at LIMIT 2", 1),
@@ -99,7 +99,7 @@ fn result_reports_records_per_row() {
 }
 
 #[test]
-fn decimals_are_exact_and_absent_values_null() {
+fn sql_decimals_are_exact_and_absent_fields_are_null() {
     let sums = query_rows("SELECT sum(price), count(secs), count(*), max(at) - min(at) FROM calls");
     assert_eq!(sums, json!([["200000000000000001234.54", 1, 3, 2]]));
     assert_eq!(query_rows("SELECT key, price * secs FROM calls WHERE price = 1234.56"), json!([["a", "6172.8"]]));
@@ -108,7 +108,7 @@ fn decimals_are_exact_and_absent_values_null() {
 }
 
 #[test]
-fn days_start_in_query_zone() {
+fn sql_dates_begin_at_midnight_in_query_time_zone() {
     for day in ["at >= DATE '2026-12-19' - 1", "at >= '2026-12-18'", "CAST(at AS DATE) = '2026-12-18'"] {
         assert_eq!(
             query_rows(&format!("SELECT key FROM calls WHERE {day} ORDER BY key")),
@@ -123,7 +123,7 @@ fn days_start_in_query_zone() {
 }
 
 #[test]
-fn time_functions_use_query_zone() {
+fn sql_time_functions_use_query_time_zone() {
     let midnights = [
         "CAST(at AS TIMESTAMP)",
         "TIMESTAMP '2026-12-18 00:00'",
@@ -166,14 +166,14 @@ fn date_bin_follows_daylight_saving_changes() {
 }
 
 #[test]
-fn comparison_with_fold_folds_constants() {
+fn comparison_with_sql_fold_function_also_normalises_constants() {
     for condition in ["fold(key) = 'Ç'", "fold(key) IN ('Ç', 'X')", "fold(key) LIKE 'Ç%'"] {
         assert_eq!(query_rows(&format!("SELECT key FROM calls WHERE {condition}")), json!([["c"]]), "{condition}");
     }
 }
 
 #[test]
-fn errors_suggest_alternatives() {
+fn sql_errors_suggest_supported_alternatives() {
     let cases = [
         ("SELECT to_char(at, 'HH24 TZ') FROM calls", "write OF"),
         ("SELECT to_char(secs, 'L999') FROM calls", "double quotes"),
@@ -209,7 +209,7 @@ fn errors_suggest_alternatives() {
 }
 
 #[test]
-fn ignored_or_misparsed_syntax_is_rejected() {
+fn sql_that_would_be_ignored_or_misparsed_is_rejected() {
     let correlated = |aggregate| format!("(SELECT {aggregate}) FROM calls c");
     let cases = [
         ("INTERVAL(0) '90 seconds'", "no precision"),
@@ -249,7 +249,7 @@ fn ignored_or_misparsed_syntax_is_rejected() {
 }
 
 #[test]
-fn edge_case_expressions_return_expected_values() {
+fn sql_edge_case_expressions_return_expected_values() {
     let cases = [
         (r"regexp_replace('0044207946', '^(0|00)(.*)', '+\2')", json!("+44207946")),
         (r"regexp_replace('00442079460101', '^(\+|0|00)(44)?(.*)', '\3')", json!("2079460101")),
@@ -288,7 +288,7 @@ fn edge_case_expressions_return_expected_values() {
 }
 
 #[test]
-fn legacy_dialect_matches_third_release() {
+fn legacy_sql_dialect_reproduces_results_of_third_release() {
     let tokyo = "(at AT TIME ZONE 'Asia/Tokyo')";
     let cases = [
         ("sum(secs) / 2", json!(2)),
@@ -328,7 +328,7 @@ fn legacy_dialect_matches_third_release() {
 }
 
 #[test]
-fn time_parameter_matches_stored_precision() {
+fn sql_time_parameter_is_truncated_to_stored_precision() {
     let keys = |condition: &str, parameter: serde_json::Value| {
         let sql = format!("SELECT key FROM calls WHERE {condition}");
         run_query(&Query { parameters: vec![parameter.to_string()], ..new_query(&sql) }).0.map(|result| result.rows)
@@ -363,7 +363,7 @@ fn time_parameter_matches_stored_precision() {
 }
 
 #[test]
-fn errors_never_quote_stored_values() {
+fn sql_errors_never_contain_stored_values() {
     let failing =
         ["x::int", "x::date", "x::bool", "x::interval", "'a' ~ ('(' || x)", "to_date(x, '%F')", "now() AT TIME ZONE x"];
     for expr in failing {
@@ -373,7 +373,7 @@ fn errors_never_quote_stored_values() {
 }
 
 #[test]
-fn column_names_and_types_are_stable() {
+fn sql_result_column_names_and_types_are_stable() {
     use FieldKind::{Date, Decimal, Float, Int};
     let sql = "SELECT count(*), sum(secs), avg(secs), sum(price), sum(secs) / 60.0 AS a, max(at) - min(at) AS b, \
         coalesce(max(price), 0.0) AS c, DATE '2026-12-18' + INTERVAL '1 day' AS d FROM calls";
@@ -400,7 +400,7 @@ fn cte_with_limit_is_evaluated_once() {
 }
 
 #[test]
-fn scan_pushes_down_columns_and_simple_conditions() {
+fn table_scan_pushes_down_columns_and_simple_conditions() {
     let sql =
         "SELECT count(*) FROM calls WHERE at >= DATE '2026-12-18' AND secs IN (4, 5) AND (secs > 1 OR at IS NULL)";
     let scan = run_query(&new_query(sql)).1.remove(0);
@@ -416,7 +416,7 @@ fn scan_pushes_down_columns_and_simple_conditions() {
 }
 
 #[test]
-fn only_single_select_over_tenant_tables_runs() {
+fn sql_accepts_only_one_select_over_tenant_tables() {
     let statements = [
         "DELETE FROM calls",
         "SELECT 1; SELECT 2",
@@ -434,7 +434,7 @@ fn only_single_select_over_tenant_tables_runs() {
 }
 
 #[test]
-fn results_and_memory_are_limited() {
+fn table_query_enforces_row_size_and_memory_limits() {
     let pairs = "SELECT a.key, b.key FROM calls a, calls b ORDER BY 1, 2";
     let size = |query: Query| run_query(&query).0.map(|result| (result.rows.len(), result.is_truncated));
     assert_eq!(size(Query { rows_max: 9, ..new_query(pairs) }), Ok((9, false)));
@@ -444,7 +444,7 @@ fn results_and_memory_are_limited() {
 }
 
 #[test]
-fn memory_grows_with_groups_not_rows() {
+fn sql_aggregation_memory_depends_on_groups_not_rows() {
     let ctes = "WITH ten AS (SELECT unnest AS x FROM unnest('[0,1,2,3,4,5,6,7,8,9]')), \
         few AS (SELECT a.x || b.x || c.x AS x FROM ten a, ten b, ten c), \
         many AS (SELECT a.x, rpad(few.x, 400) AS y FROM few, ten a, ten b)";

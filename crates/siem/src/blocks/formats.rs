@@ -111,7 +111,7 @@ mod tests {
     "#;
 
     #[test]
-    fn block_covers_host_and_containers_once_rules_load() {
+    fn nftables_blocks_traffic_to_host_and_its_containers() {
         let mut command = Command::new("unshare");
         command.args(["-nm", "sh", "-ec", FORWARDING_SCRIPT]).current_dir("../../deploy/blocks");
         let output = command

@@ -73,7 +73,7 @@ impl Blocks {
         }
         for chunk in blocks.chunks(TRANSACTION_OPERATIONS_MAX) {
             let operations = chunk.iter().map(|block| block.lift_operation(now_ms)).collect();
-            self.node.store_records(operations, self.draft(requester, &tenant, audit::Action::BlockLift)).await?;
+            self.node.store_records(operations, self.audit_draft(requester, &tenant, audit::Action::BlockLift)).await?;
         }
         Ok(())
     }
@@ -102,7 +102,7 @@ impl Blocks {
     }
 
     /// Returns an entry for the audit log of the tenant whose list changes.
-    fn draft(&self, requester: &Requester, tenant: &Tenant, action: audit::Action) -> AuditDraft {
+    fn audit_draft(&self, requester: &Requester, tenant: &Tenant, action: audit::Action) -> AuditDraft {
         AuditDraft { tenant: Some(tenant.name.clone()), ..self.node.caller_draft(requester, action) }
     }
 
@@ -134,13 +134,16 @@ impl Blocks {
         // The record replicates to all regions, but the audit log stays in this one. So if the tenant's data is not
         // allowed everywhere, the reason goes only into the audit log.
         if !node.cluster().regions.iter().all(|region| tenant.allows_region(region.id)) {
-            let why = block.cause.why.take();
-            let draft = self.draft(requester, tenant, audit::Action::BlockReason);
-            let values = serde_json::json!({ "why": why });
+            let reason = block.cause.why.take();
+            let draft = self.audit_draft(requester, tenant, audit::Action::BlockReason);
+            let values = serde_json::json!({ "why": reason });
             node.write_audit(tenant.id, with_resource_and_values(draft, block.resource(), &values)).await?;
         }
-        node.store_records(vec![block.insert_operation()], self.draft(requester, tenant, audit::Action::BlockSet))
-            .await?;
+        node.store_records(
+            vec![block.insert_operation()],
+            self.audit_draft(requester, tenant, audit::Action::BlockSet),
+        )
+        .await?;
         Ok(block.into_view(node))
     }
 

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn scan_includes_folders_named_by_packs() {
+    fn rule_watcher_scans_folders_listed_in_packs() {
         let root = tempfile::tempdir().unwrap();
         let ours = root.path().join("ours");
         for folder in ["ours", "sigma/linux", "elsewhere"] {

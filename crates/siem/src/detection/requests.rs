@@ -75,7 +75,7 @@ impl Detection {
     /// Returns the status of all shards of the region, without their streams.
     pub fn status_without_streams(&self) -> ApiResult<DetectionStatus> {
         let loaded = self.rules.borrow().clone();
-        let identity = loaded.rules.content_hash();
+        let rules_hash = loaded.rules.content_hash();
         let leases = self
             .node
             .home_group()
@@ -89,7 +89,7 @@ impl Detection {
                 shard,
                 node: lease.map(|lease| self.node.node_name(lease.holder)),
                 epoch: lease.map(|lease| lease.epoch),
-                report: self.shard_status(shard)?.map(|status| to_shard_report(status, identity)),
+                report: self.shard_status(shard)?.map(|status| to_shard_report(status, rules_hash)),
                 streams: Vec::new(),
             })
         };
@@ -97,7 +97,7 @@ impl Detection {
             region: self.node.region.name.clone(),
             node: self.node.local.name.clone(),
             rules: LoadedRules {
-                set: identity.to_string(),
+                set: rules_hash.to_string(),
                 rules: loaded.rules.rules().len() as u64,
                 correlations: loaded.rules.correlations().len() as u64,
                 is_foretold: loaded.forecast.is_some(),
@@ -139,8 +139,8 @@ impl Detection {
     }
 }
 
-/// Converts a shard's status for the API. `loaded` is the identity of this node's rules.
-fn to_shard_report(status: StoredShardStatus, loaded: SemanticHash) -> ShardReport {
+/// Converts a shard's status for the API. `loaded_hash` is the identity of this node's rules.
+fn to_shard_report(status: StoredShardStatus, loaded_hash: SemanticHash) -> ShardReport {
     let hash = |set: Option<SemanticHash>| set.map(|set| set.to_string()).unwrap_or_default();
     let texts = |rules: Vec<Arc<str>>| rules.iter().map(ToString::to_string).collect();
     let is_loss = |(name, count): &(&String, &u64)| **count > 0 && LOSS_COUNTERS.contains(&name.as_str());
@@ -152,7 +152,7 @@ fn to_shard_report(status: StoredShardStatus, loaded: SemanticHash) -> ShardRepo
     };
     ShardReport {
         at_ms: status.at_ms,
-        has_same_rules: status.loaded_hash == Some(loaded),
+        has_same_rules: status.loaded_hash == Some(loaded_hash),
         set: hash(status.active),
         rules: status.rules,
         correlations: status.correlations,

@@ -86,7 +86,7 @@ impl Detection {
             description: header.description.as_deref().map(str::to_owned),
             runbook: header.runbook.as_deref().map(str::to_owned),
             runbook_text: source.and_then(|source| source.runbook(header)),
-            made_of: base_rules.into_iter().map(source_view).collect(),
+            made_of: base_rules.into_iter().map(base_rule_view).collect(),
             would_raise,
             entity_fields: EXCEPTION_ENTITY_KINDS
                 .into_iter()
@@ -154,16 +154,16 @@ fn build_rule_list(
     tenant: Option<&str>,
     filter: &RuleFilter,
 ) -> ApiResult<RuleList> {
-    let identity = loaded.rules.content_hash();
+    let rules_hash = loaded.rules.content_hash();
     let rules = tenant.map_or(Cow::Borrowed(&*loaded.rules), |tenant| Cow::Owned(loaded.rules.for_tenant(tenant)));
     let listed_rules = list_rules(&rules, tenant);
     let total = listed_rules.len() as u64;
     let (page, next) = paginate(listed_rules, &filter.page)?;
-    let view = |listed: ListedRule<'_>| rule_view(&listed, identity, statuses);
+    let view = |listed: ListedRule<'_>| rule_view(&listed, rules_hash, statuses);
     Ok(RuleList { rules: page.into_iter().map(view).collect(), total, next })
 }
 
-fn rule_view(listed: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<StoredShardStatus>]) -> RuleView {
+fn rule_view(listed: &ListedRule<'_>, loaded_hash: SemanticHash, statuses: &[Option<StoredShardStatus>]) -> RuleView {
     let reference = &listed.header.reference;
     let (audience, tenant) = match &listed.header.audience {
         Audience::Platform => ("platform", None),
@@ -182,7 +182,7 @@ fn rule_view(listed: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<S
         alerts: listed.raises_alerts,
         shadow: listed.header.is_shadow,
         semantic_hash: reference.semantic_hash.to_string(),
-        status: status_text(listed, loaded, statuses),
+        status: status_text(listed, loaded_hash, statuses),
         trial: rollout_view(&reference.id, statuses),
     }
 }
@@ -202,10 +202,11 @@ fn exception_view((filter, narrowed): &(SigmaFilter, usize)) -> RuleException {
     }
 }
 
-fn status_text(listed: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<StoredShardStatus>]) -> String {
+fn status_text(listed: &ListedRule<'_>, loaded_hash: SemanticHash, statuses: &[Option<StoredShardStatus>]) -> String {
     let id = &listed.header.reference.id;
-    let has_loaded =
-        |status: &Option<StoredShardStatus>| status.as_ref().is_some_and(|status| status.loaded_hash == Some(loaded));
+    let has_loaded = |status: &Option<StoredShardStatus>| {
+        status.as_ref().is_some_and(|status| status.loaded_hash == Some(loaded_hash))
+    };
     if !statuses.iter().all(has_loaded) {
         return "not known to all shards yet".into();
     }
@@ -250,7 +251,7 @@ fn rollout_view(id: &str, statuses: &[Option<StoredShardStatus>]) -> Option<Rule
     statuses.iter().flatten().find_map(view_from)
 }
 
-fn source_view(rule: &Rule) -> BaseRuleView {
+fn base_rule_view(rule: &Rule) -> BaseRuleView {
     let text = |part: &Option<Arc<str>>| part.as_deref().map(str::to_owned);
     let header = &rule.header;
     BaseRuleView {

@@ -194,7 +194,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rows_round_trip_and_deletions_free_space(
+        fn segment_store_restores_rows_and_frees_deleted_ones(
             steps in proptest::collection::vec((0..400_u16, 0..300_u16, 0..5_usize, any::<bool>()), 1..12)
         ) {
             let mut segments = SegmentStore::default();
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn few_rows_stay_loose_and_many_are_packed() {
+    fn segment_store_packs_only_large_batches_of_rows() {
         assert_eq!(
             SegmentStore::default().apply_changes(rows(1..2, Some(b"v"))),
             [(b"s\0\x01".to_vec(), Some(b"v".to_vec()))]

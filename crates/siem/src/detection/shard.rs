@@ -274,7 +274,7 @@ impl ShardRunner {
         let match_records = self.detector.take_match_records();
         let writes = effects.drain(..).filter_map(|effect| effect_transaction(&node, effect));
         let writes = writes.chain(match_records.iter().filter_map(|record| match_transaction(&node, record))).collect();
-        let rows = self.segments.apply_changes(self.detector.take_rows()).into_iter();
+        let rows = self.segments.apply_changes(self.detector.take_changed_rows()).into_iter();
         let rows = rows.chain([(CURSOR_KEY.to_vec(), Some(encode(&self.cursor)))]);
         let rows = rows
             .chain(self.reprocessor.take_rows())

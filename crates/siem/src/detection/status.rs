@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unchanged_status_is_not_stored_again() {
+    fn unchanged_shard_status_is_not_stored_again() {
         let mut publisher = StatusPublisher::default();
         assert!(publisher.is_due(0));
         let status = StoredShardStatus { phase: "steady".into(), ..StoredShardStatus::default() };
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn decoding_ignores_unknown_fields() {
+    fn shard_status_decoding_ignores_unknown_fields() {
         assert_eq!(
             StoredShardStatus::decode(b"{\"at_ms\":7,\"news\":true}"),
             Some(StoredShardStatus { at_ms: 7, ..StoredShardStatus::default() })

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_group_keys_stay_distinct() {
+    fn truncated_group_keys_of_alerts_stay_distinct() {
         let first = round_trip(&alert(3, "ann", &"a".repeat(200_000), "t"));
         let second = round_trip(&alert(3, "ann", &("a".repeat(199_999) + "b"), "t"));
         assert_ne!(first.group_key, second.group_key, "truncated texts differ in their hash");
@@ -261,7 +261,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_alert_fits_size_limit(
+        fn any_alert_can_be_shortened_to_size_limit(
             events in 1..2_000_usize,
             name in "[a\u{1}]{0,250}",
             value in (0..300_000_usize, "[b\u{1}\"]"),

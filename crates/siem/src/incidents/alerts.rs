@@ -34,8 +34,9 @@ impl Incidents {
         let mut matches = cache::load_alerts(&self.node, |stored| {
             let alert = &stored.alert;
             // With a tenant filter, the platform gets the alerts that this tenant's own SOC sees.
-            let is_for_tenant = |wanted: &str| {
-                tenant.as_deref().is_none_or(|session_tenant| session_tenant == wanted) && stored.is_visible_to(wanted)
+            let is_for_tenant = |requested_tenant: &str| {
+                tenant.as_deref().is_none_or(|session_tenant| session_tenant == requested_tenant)
+                    && stored.is_visible_to(requested_tenant)
             };
             (filter.superseded || stored.superseded_by.is_none())
                 && tenant.as_deref().is_none_or(|tenant| stored.is_visible_to(tenant))

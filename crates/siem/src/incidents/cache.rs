@@ -36,7 +36,7 @@ pub struct CacheState {
     /// The keys of the stored changes that were applied, including those of evicted incidents.
     known_keys: BTreeSet<String>,
     /// The platform's version vector at the last refresh. While it is current, there is nothing new to read.
-    read_at: Option<VersionVector>,
+    last_read_vector: Option<VersionVector>,
     /// The revision of the policy document that configures how alerts join incidents.
     policy_revision: Option<u64>,
     /// The tenants that, under this policy, own the incidents of the alerts shared with them.
@@ -62,7 +62,7 @@ impl CacheState {
         let vector = machine.vector(node.tenant_partition(TenantId::PLATFORM));
         let options = self.options(node);
         let engine = self.engine.get_or_insert_with(|| IncidentEngine::new(options));
-        if self.read_at.as_ref() != Some(&vector) {
+        if self.last_read_vector.as_ref() != Some(&vector) {
             let unknown = load_changes(node, |key| !self.known_keys.contains(key))?;
             let (keys, changes): (Vec<String>, Vec<Change>) = unknown.into_iter().unzip();
             let missing = changes.iter().flat_map(affected_incidents).filter(|id| engine.get(*id).is_none());
@@ -70,7 +70,7 @@ impl CacheState {
             let is_evicted = missing.into_iter().any(|id| has_known_changes(&self.known_keys, id));
             engine.restore(changes);
             self.known_keys.extend(keys);
-            self.read_at = Some(vector);
+            self.last_read_vector = Some(vector);
             if is_evicted {
                 self.reload(node)?;
             }
@@ -229,10 +229,10 @@ fn has_known_changes(known_keys: &BTreeSet<String>, id: IncidentId) -> bool {
 }
 
 /// Returns the changes of incidents whose keys are wanted. Each is a record whose content never changes.
-fn load_changes(node: &Node, is_wanted: impl Fn(&str) -> bool) -> ApiResult<Vec<(String, Change)>> {
+fn load_changes(node: &Node, should_load: impl Fn(&str) -> bool) -> ApiResult<Vec<(String, Change)>> {
     let mut loaded = Vec::new();
     node.for_each_record(platform::INCIDENTS, "", |key, record| {
-        if !is_wanted(&key) {
+        if !should_load(&key) {
             return;
         }
         let Some(Value::Text(json)) = record.fields.get(&JSON_FIELD).map(FieldState::value) else { return };
@@ -337,10 +337,10 @@ pub(crate) fn load_alert(node: &Node, id: AlertId) -> ApiResult<Option<StoredAle
 }
 
 /// Returns the wanted alerts, including superseded ones.
-pub fn load_alerts(node: &Node, is_wanted: impl Fn(&StoredAlert) -> bool) -> ApiResult<Vec<StoredAlert>> {
+pub fn load_alerts(node: &Node, should_load: impl Fn(&StoredAlert) -> bool) -> ApiResult<Vec<StoredAlert>> {
     let mut alerts = Vec::new();
     node.for_each_record(platform::ALERTS, "", |_, record| {
-        alerts.extend(StoredAlert::from_record(&record).filter(|stored| is_wanted(stored)));
+        alerts.extend(StoredAlert::from_record(&record).filter(|stored| should_load(stored)));
     })?;
     Ok(alerts)
 }

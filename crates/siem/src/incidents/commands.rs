@@ -18,7 +18,7 @@ const fn verdict_text(verdict: wire::IncidentVerdict) -> &'static str {
 
 /// Returns the reason that the user gave for an action, and its commands in order.
 pub(super) fn to_commands(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<String>, Vec<IncidentCommand>)> {
-    let single = |why: Option<String>, command: IncidentCommand| Ok((why, vec![command]));
+    let single = |reason: Option<String>, command: IncidentCommand| Ok((reason, vec![command]));
     match action {
         IncidentAction::Acknowledge => single(None, IncidentCommand::Acknowledge),
         IncidentAction::Assign(assign) => single(None, IncidentCommand::Assign { to: assign.assignee }),
@@ -59,24 +59,16 @@ pub(super) fn to_commands(action: IncidentAction, now_ms: u64) -> ApiResult<(Opt
         IncidentAction::Unmute => single(None, IncidentCommand::Unmute),
         IncidentAction::StartDeadline(start) => {
             let aware_ms = start.aware_ms.unwrap_or(now_ms);
-            let clock = to_engine_deadline(start.clock);
+            let deadline = to_engine_deadline(start.clock);
             let limit_ms = start.limit_hours.map(|hours| hours.saturating_mul(3_600_000));
-            single(
-                start.why,
-                IncidentCommand::StartDeadline { deadline: clock, subject: start.subject, aware_ms, limit_ms },
-            )
+            single(start.why, IncidentCommand::StartDeadline { deadline, subject: start.subject, aware_ms, limit_ms })
         }
         IncidentAction::MeetDeadline(met) => {
             let at_ms = met.at_ms.unwrap_or(now_ms);
-            let clock = to_engine_deadline(met.clock);
+            let deadline = to_engine_deadline(met.clock);
             single(
                 None,
-                IncidentCommand::MeetDeadline {
-                    deadline: clock,
-                    subject: met.subject,
-                    at_ms,
-                    reference: met.reference,
-                },
+                IncidentCommand::MeetDeadline { deadline, subject: met.subject, at_ms, reference: met.reference },
             )
         }
         IncidentAction::StopDeadline(stop) => single(
@@ -124,8 +116,8 @@ const fn to_engine_priority(priority: wire::Priority) -> Priority {
     }
 }
 
-const fn to_engine_deadline(clock: wire::DeadlineKind) -> DeadlineKind {
-    match clock {
+const fn to_engine_deadline(deadline: wire::DeadlineKind) -> DeadlineKind {
+    match deadline {
         wire::DeadlineKind::GdprAuthority => DeadlineKind::GdprAuthority,
         wire::DeadlineKind::Nis2EarlyWarning => DeadlineKind::Nis2EarlyWarning,
         wire::DeadlineKind::Nis2Notification => DeadlineKind::Nis2Notification,

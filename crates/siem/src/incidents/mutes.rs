@@ -98,7 +98,7 @@ impl Incidents {
             return Ok(header.reference.id.clone());
         }
         let has_raised = |engine: &IncidentEngine| {
-            engine.iter().flat_map(|incident| incident.alerts.values()).any(|line| *line.rule == *name)
+            engine.iter().flat_map(|incident| incident.alerts.values()).any(|alert| *alert.rule == *name)
         };
         if name.starts_with(BUILT_IN_PREFIX) || self.cache.read(has_raised).await? {
             return Ok(name.into());

@@ -184,14 +184,14 @@ impl Incidents {
         precondition: Precondition,
     ) -> ApiResult<IncidentView> {
         let incident = parse_incident_id(id)?;
-        let mut seen = match precondition {
+        let mut expected_versions = match precondition {
             Precondition::Matches(tags) => {
                 Some(tags.iter().filter_map(|tag| tag.as_str().parse::<VersionId>().ok()).collect())
             }
             _ => None,
         };
         let time_limits = commands::time_field(&action);
-        let (why, commands) = commands::to_commands(action, self.node.now_ms())?;
+        let (reason, commands) = commands::to_commands(action, self.node.now_ms())?;
         // The response shows the whole incident, so the view is audited. If it is missing, the command reports that.
         match self.audit_tenants(requester, incident, &resource("incidents", id)).await {
             Ok(()) | Err(Problem::NotFound { .. }) => {}
@@ -204,8 +204,8 @@ impl Incidents {
             let input = IncidentInput::Command {
                 incident,
                 by: by.to_owned(),
-                reason: why.clone(),
-                expected_versions: seen.take(),
+                reason: reason.clone(),
+                expected_versions: expected_versions.take(),
                 command,
             };
             let effects = self.cache.apply(&input, &draft).await?;

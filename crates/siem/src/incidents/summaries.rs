@@ -29,7 +29,7 @@ pub(crate) fn summarise_entities(counts: &EntityCounts) -> Vec<EntityKindSummary
         let others = counts.overflow() > 0 && !counts.has_room(kind);
         EntityKindSummary { kind: entity::kind_name(kind).to_owned(), count: entities.len() as u64, first, others }
     };
-    KINDS_BY_RELEVANCE.into_iter().map(summarise_kind).filter(|about| about.count > 0).collect()
+    KINDS_BY_RELEVANCE.into_iter().map(summarise_kind).filter(|summary| summary.count > 0).collect()
 }
 
 pub(crate) fn entity_count_views(counts: &EntityCounts) -> Vec<EntityEventCount> {

@@ -56,7 +56,7 @@ impl<'a> IncidentMatcher<'a> {
     /// Applies all criteria except the priority, which depends on the risk.
     pub fn matches(&self, incident: &Incident) -> bool {
         let filter = self.filter;
-        let has_assignee = |wanted: &String| incident.assignee.as_deref().unwrap_or_default() == wanted;
+        let has_assignee = |login: &String| incident.assignee.as_deref().unwrap_or_default() == login;
         let has_shared = || incident.alerts.keys().any(|alert| self.shared.contains(alert));
         (filter.statuses.is_empty() || filter.statuses.contains(&to_api_status(incident.status)))
             && filter.severity.is_none_or(|min| to_api_severity(incident.severity) >= min)
@@ -91,7 +91,7 @@ fn contains_text(incident: &Incident, text: &str) -> bool {
     contains(&incident.title)
         || incident.id.to_string().starts_with(text)
         || incident.entities.iter().any(matches_entity)
-        || incident.alerts.values().any(|line| contains(&line.rule) || contains(&line.title))
+        || incident.alerts.values().any(|summary| contains(&summary.rule) || contains(&summary.title))
         || incident.history.iter().any(in_comment)
 }
 
@@ -188,7 +188,7 @@ pub(super) fn incident_view(
         post_mortem: incident.post_mortem.clone(),
         absorbed: incident.absorbed.iter().map(ToString::to_string).collect(),
         alerts: alerts.iter().map(to_view).collect(),
-        rules: rule_notes(rules, incident.alerts.values().map(|line| (&*line.rule, &*line.title))),
+        rules: rule_notes(rules, incident.alerts.values().map(|summary| (&*summary.rule, &*summary.title))),
         related: related_incidents(incidents, incident),
         blocks: Vec::new(),
         events: events.into_iter().take(EVENTS_MAX).map(json).collect(),
@@ -209,7 +209,8 @@ fn risk_view(risk: Risk) -> RiskView {
 }
 
 fn attack_view(incident: &Incident) -> AttackView {
-    let tags: BTreeSet<&str> = incident.alerts.values().flat_map(|line| &line.tags).map(|tag| tag.as_ref()).collect();
+    let tags: BTreeSet<&str> =
+        incident.alerts.values().flat_map(|summary| &summary.tags).map(|tag| tag.as_ref()).collect();
     let mapping = AttackMapping::from_tags(tags);
     AttackView {
         version: mapping.version,
@@ -261,9 +262,9 @@ fn deadline_view(deadline: &ReportingDeadline, now_ms: u64) -> DeadlineView {
     let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let (state, left_ms) = match deadline.state(now_ms) {
         DeadlineState::Running { remaining_ms: left_ms } => ("running", Some(signed(left_ms))),
-        DeadlineState::Overdue { overdue_ms: over_ms } => ("overdue", Some(-signed(over_ms))),
+        DeadlineState::Overdue { overdue_ms } => ("overdue", Some(-signed(overdue_ms))),
         DeadlineState::Met => ("met", None),
-        DeadlineState::MetLate { overdue_ms: over_ms } => ("met_late", Some(-signed(over_ms))),
+        DeadlineState::MetLate { overdue_ms } => ("met_late", Some(-signed(overdue_ms))),
         DeadlineState::Stopped => ("stopped", None),
     };
     DeadlineView {
@@ -284,19 +285,19 @@ pub(super) fn timeline_view(
     blocks: Vec<(u64, BlockView)>,
     now_ms: u64,
 ) -> Timeline {
-    let view = |line::TimelineItem { time_ms, content: what }| match what {
+    let view = |line::TimelineItem { time_ms, content }| match content {
         TimelineContent::Event { event, alerts } => TimelineEntry::Event {
             time_ms,
             text: event_text(&event),
             entities: event.entities.iter().map(entity::qualified_name).collect(),
             alerts: alerts.iter().map(ToString::to_string).collect(),
         },
-        TimelineContent::Alert { alert, summary: line } => TimelineEntry::Alert {
+        TimelineContent::Alert { alert, summary } => TimelineEntry::Alert {
             time_ms,
             alert: alert.to_string(),
-            rule: line.rule.to_string(),
-            title: line.title.to_string(),
-            severity: to_api_severity(line.severity),
+            rule: summary.rule.to_string(),
+            title: summary.title.to_string(),
+            severity: to_api_severity(summary.severity),
         },
         TimelineContent::Change { entry } => {
             TimelineEntry::Act { time_ms, incident: entry.change.incident.to_string(), note: history_note(&entry) }
@@ -336,9 +337,9 @@ fn history_note(entry: &HistoryEntry) -> IncidentNote {
     let describe_deadline =
         |kind: &breach::DeadlineKind, rest: &str| format!("{}: {rest}", to_api_deadline(*kind).name());
     let (act, text) = match &entry.change.kind {
-        ChangeKind::Opened { alert, summary: line, .. } => ("opened", format!("{} ({alert})", line.title)),
-        ChangeKind::AlertJoined { alert, shared, summary: line, .. } => {
-            ("alert_joined", format!("{} by {} ({alert})", line.title, entity::qualified_name(shared)))
+        ChangeKind::Opened { alert, summary, .. } => ("opened", format!("{} ({alert})", summary.title)),
+        ChangeKind::AlertJoined { alert, shared, summary, .. } => {
+            ("alert_joined", format!("{} by {} ({alert})", summary.title, entity::qualified_name(shared)))
         }
         ChangeKind::AlertSuperseded { old, by } => ("alert_superseded", format!("{old} by {by}")),
         ChangeKind::AlertExtended { alert, count, .. } => ("alert_extended", format!("{alert}: {count} events")),

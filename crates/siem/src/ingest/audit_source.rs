@@ -136,7 +136,7 @@ impl AuditReader {
         if is_durable {
             positions.insert(log, next);
         } else {
-            add(&self.counters.repeats, 1);
+            add(&self.counters.retried_batches, 1);
         }
         is_durable
     }

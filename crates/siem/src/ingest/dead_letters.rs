@@ -59,8 +59,8 @@ impl Ingestion {
         let selector = LetterFilter { component: filter.component.clone(), code: filter.code.clone(), ids: None };
         let page = filter.page.clone();
         let node = self.node.local.name.clone();
-        let work = move |folder: &Path, keys: &FileCipher| {
-            let (mut letters, unreadable) = dead_letter::list(folder, keys)?;
+        let work = move |folder: &Path, cipher: &FileCipher| {
+            let (mut letters, unreadable) = dead_letter::list(folder, cipher)?;
             letters.retain(|entry| selector.matches(entry));
             let total = letters.len() as u64;
             Ok(paginate(letters, &page).map(|(letters, next)| {
@@ -79,10 +79,10 @@ impl Ingestion {
         let tenants = list.letters.iter().filter_map(|letter| letter.tenant.clone()).collect();
         self.node.audit_tenant_views(requester, "pipeline/dead-letters", tenants).await?;
         gate.confirm().await?;
-        let admission = TenantConsent::for_session(&self.node, &requester.session);
+        let consent = TenantConsent::for_session(&self.node, &requester.session);
         // A reason may quote the event.
         for letter in &mut list.letters {
-            if letter.tenant.as_deref().is_some_and(|tenant| !admission.admits(tenant)) {
+            if letter.tenant.as_deref().is_some_and(|tenant| !consent.admits(tenant)) {
                 letter.reason = format!("hidden in strict mode: {}", TenantConsent::REMEDY);
             }
         }
@@ -134,18 +134,18 @@ impl Ingestion {
         // The pipeline writes a record of each operation beside the dead letters, and the node audits it from there.
         // This also covers operations on the command line.
         let login = requester.session.account().login.as_str().to_owned();
-        let work = move |folder: &Path, keys: &FileCipher| {
-            let (mut letters, _) = dead_letter::list(folder, keys)?;
+        let work = move |folder: &Path, cipher: &FileCipher| {
+            let (mut letters, _) = dead_letter::list(folder, cipher)?;
             letters.retain(|entry| selector.matches(entry));
             if selector.ids.as_ref().is_some_and(|ids| ids.len() != letters.len()) {
                 return Ok(None);
             }
             let count = match operation {
-                LetterOperationKind::Replay => dead_letter::replay(folder, keys, &letters, &login)?,
+                LetterOperationKind::Replay => dead_letter::replay(folder, cipher, &letters, &login)?,
                 LetterOperationKind::View => 0,
                 LetterOperationKind::Drop => {
                     let ids: Vec<LetterId> = letters.iter().map(|(id, _)| *id).collect();
-                    dead_letter::drop_letters(folder, keys, &ids, &login)?;
+                    dead_letter::drop_letters(folder, cipher, &ids, &login)?;
                     ids.len()
                 }
             };
@@ -161,12 +161,12 @@ impl Ingestion {
         work: impl FnOnce(&Path, &FileCipher) -> io::Result<T> + Send + 'static,
     ) -> ApiResult<T> {
         let running = self.running_pipeline()?;
-        let folder = running.dead_letters.clone();
-        let keys = running.files.clone();
+        let folder = running.dead_letters_folder.clone();
+        let cipher = running.cipher.clone();
         let guard = std::sync::Arc::clone(&running.lock).lock_owned().await;
         // If the request is cancelled, its work still ends before the next one starts.
         let result = tokio::task::spawn_blocking(move || {
-            let result = work(&folder, &keys);
+            let result = work(&folder, &cipher);
             drop(guard);
             result
         });

@@ -125,12 +125,12 @@ impl Sink for CheckedSink {
                         break;
                     }
                 };
-            let (tenant, mut inspection) = self.inspection(&node.control(), owner.unwrap_or(&prepared.tenant));
-            inspect::mask_notification(&mut prepared, &mut inspection);
+            let (tenant, mut masker) = self.masker_for_tenant(&node.control(), owner.unwrap_or(&prepared.tenant));
+            inspect::mask_notification(&mut prepared, &mut masker);
             outgoing.push(OutgoingRecord {
                 tenant,
                 bytes: prepared.subject.len() + prepared.body.len(),
-                masked: inspection.summary(),
+                masked: masker.summary(),
             });
             ready.push(prepared);
         }
@@ -168,15 +168,15 @@ impl BulkSink for CheckedSink {
         let control = node.control();
         let mut outgoing = Vec::with_capacity(rows.len());
         for (index, owner) in owners.iter().enumerate() {
-            let (tenant, mut inspection) = self.inspection(&control, owner);
+            let (tenant, mut masker) = self.masker_for_tenant(&control, owner);
             // The caller keeps its rows for a retry, so they are copied, but only if something may be masked.
-            if !inspection.is_disabled() {
-                inspect::mask_row(&mut Arc::make_mut(&mut rows)[index], &mut inspection);
+            if !masker.is_disabled() {
+                inspect::mask_row(&mut Arc::make_mut(&mut rows)[index], &mut masker);
             }
             outgoing.push(OutgoingRecord {
                 tenant,
                 bytes: rows[index].entry.event.raw.len(),
-                masked: inspection.summary(),
+                masked: masker.summary(),
             });
         }
         bulk.put(owners, rows).await?;
@@ -226,7 +226,7 @@ impl CheckedSink {
         node.warn_of_transfer(audit::Action::TransferRefuse, self.resource(), format!("tenant {tenant}: {reason}"));
     }
 
-    fn inspection(&self, control: &ControlState, tenant: &str) -> (TenantId, Masker) {
+    fn masker_for_tenant(&self, control: &ControlState, tenant: &str) -> (TenantId, Masker) {
         let tenant = governing_tenant(control, tenant);
         let Some(id) = &self.recipient else { return (tenant, Masker::disabled()) };
         let recipient = control.configured_recipient(tenant, id);

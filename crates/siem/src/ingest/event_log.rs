@@ -123,7 +123,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn repeated_request_splits_into_same_chunks() {
+    fn repeated_ingest_request_is_split_into_same_chunks() {
         let event = |received_ms| LoggedEvent {
             raw: RawEvent {
                 source: SourceKind::Ndjson,
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_without_tenant_still_decode() {
+    fn logged_events_in_old_format_without_tenant_are_decoded() {
         let raw =
             RawEvent { source: SourceKind::Ndjson, received_ms: 7, position: None, bytes: Bytes::from_static(b"{}") };
         assert_eq!(LoggedEvent::decode(&encode(&raw)), Ok(LoggedEvent { raw: raw.clone(), tenant: None }));
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn owner_comes_from_authenticated_sender() {
+    fn event_owner_comes_from_authenticated_sender() {
         let raw = |source| RawEvent { source, received_ms: 7, position: None, bytes: Bytes::from_static(b"{}") };
         let event = |source, tenant: Option<&str>| LoggedEvent { raw: raw(source), tenant: tenant.map(str::to_owned) };
         assert_eq!(event(SourceKind::Ndjson, Some("acme")).owner(), EventOwner::Tenant("acme"));
@@ -165,7 +165,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..128)) {
+        fn decoding_arbitrary_bytes_as_logged_event_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..128)) {
             let _ = LoggedEvent::decode(&bytes);
         }
     }

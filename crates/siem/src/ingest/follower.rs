@@ -142,8 +142,8 @@ impl LogFollower {
     }
 
     fn has_response(&self, must_be_full: bool) -> bool {
-        let is_wanted = |response: &HolderResponse| !must_be_full || response.polled.leaves.may_have_more;
-        self.polls.lock().values().any(|current| current.response.lock().as_ref().is_some_and(is_wanted))
+        let is_ready = |response: &HolderResponse| !must_be_full || response.polled.leaves.may_have_more;
+        self.polls.lock().values().any(|current| current.response.lock().as_ref().is_some_and(is_ready))
     }
 
     fn start_poll(&self, group: GroupId, from: u64, holder: Option<NodeId>, delay: Duration) -> LogPoll {

@@ -15,12 +15,12 @@ impl Ingestion {
         let running = self.pipeline.get().ok_or_else(|| io::Error::other("the node's pipeline has not started"))?;
         // Each stage is counted before the stages that it feeds, so that no event in transit is missed.
         let abandoned = self.buffers.lock().abandoned.clone().transpose().map_err(io::Error::other)?;
-        let folder = &running.dead_letters;
-        let keys = &running.files;
+        let folder = &running.dead_letters_folder;
+        let cipher = &running.cipher;
         let dead_letter_count = dead_letter::count(folder)?;
         let is_open = abandoned.is_none()
-            || !dead_letter::pending_replays(folder, keys)?.is_empty()
-            || !dead_letter::pending_operations(folder, keys)?.is_empty();
+            || !dead_letter::pending_replays(folder, cipher)?.is_empty()
+            || !dead_letter::pending_operations(folder, cipher)?.is_empty();
         let mut undelivered = abandoned.unwrap_or_default();
         // Twice, because a sink may come before its source in the list.
         for (name, counts) in [(); 2].into_iter().flat_map(|()| running.monitor.status().components) {

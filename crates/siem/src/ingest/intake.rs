@@ -51,7 +51,7 @@ pub type ReconfigureRequest = (DetectionConfig, oneshot::Sender<anyhow::Result<(
 pub struct Intake {
     loader: Arc<TopologyLoader>,
     folder: PathBuf,
-    files: FileCipher,
+    cipher: FileCipher,
     text: TopologyText,
     /// The topology from the file. If the file has an `error`, this is the last good copy, or else an empty topology.
     loaded: Arc<LoadedTopology>,
@@ -64,12 +64,12 @@ impl Intake {
     /// changes. Blocks.
     pub fn load(
         config: &DetectionConfig,
-        (data, files): (&Path, &FileCipher),
+        (data, cipher): (&Path, &FileCipher),
         addresses: Arc<CountryLookup>,
         clock: &Arc<dyn Clock>,
         gate: &Gate,
     ) -> anyhow::Result<Self> {
-        let loader = Arc::new(TopologyLoader::new(config, (data, files), addresses, clock, gate)?);
+        let loader = Arc::new(TopologyLoader::new(config, (data, cipher), addresses, clock, gate)?);
         let text = loader.read_text();
         let last_good = loader.last_good_text();
         let empty = loader.empty_topology();
@@ -77,17 +77,17 @@ impl Intake {
             check_not_truncated(&text, last_good.as_deref().unwrap_or_default())?;
             loader.load(&text, &empty, false)
         });
-        let fault = from_file.as_ref().err().map(|error| format!("{error:#}"));
+        let load_error = from_file.as_ref().err().map(|error| format!("{error:#}"));
         let loaded = from_file.ok().or_else(|| loader.load(&last_good?, &empty, false).ok()).unwrap_or(empty);
         let topologies = watch::Sender::new(loaded.topology.clone());
         let loaded = Arc::new(loaded);
         Ok(Self {
             loader,
             folder: topology::folder(data),
-            files: files.clone(),
+            cipher: cipher.clone(),
             text,
             loaded,
-            error: fault,
+            error: load_error,
             topologies,
         })
     }
@@ -99,8 +99,12 @@ impl Intake {
 
     /// Starts the pipeline, and updates `notification_sinks` whenever its sinks change. Fails only if its folder cannot
     /// be used.
-    pub async fn start(self, ingestion: &Arc<Ingestion>, outlets: &NotificationSinks) -> anyhow::Result<RunningIntake> {
-        let Self { loader, folder, files, text, loaded, error: fault, topologies } = self;
+    pub async fn start(
+        self,
+        ingestion: &Arc<Ingestion>,
+        notification_sinks: &NotificationSinks,
+    ) -> anyhow::Result<RunningIntake> {
+        let Self { loader, folder, cipher, text, loaded, error: load_error, topologies } = self;
         let node = &ingestion.node;
         loader.egress.open(node);
         let log = Arc::new(EventLogInlet::new(node, &ingestion.sources));
@@ -109,7 +113,7 @@ impl Intake {
         let host = PipelineHost {
             clock: Arc::clone(&node.world.clock),
             folder,
-            files: files.clone(),
+            cipher: cipher.clone(),
             node: node.local.name.as_str().into(),
             default_tenant: DEFAULT_TENANT.into(),
             dead_letters_bytes_max: loader.config.dead_letters_bytes_max,
@@ -121,7 +125,12 @@ impl Intake {
         };
         let pipeline = Pipeline::start(&Topology::default(), host).await.context("the pipeline")?;
         let monitor = pipeline.monitor();
-        ingestion.pipeline.get_or_init(|| RunningPipeline { monitor, dead_letters, files, lock: Arc::default() });
+        ingestion.pipeline.get_or_init(|| RunningPipeline {
+            monitor,
+            dead_letters_folder: dead_letters,
+            cipher,
+            lock: Arc::default(),
+        });
         let mut running = RunningIntake {
             current: Arc::new(loader.empty_topology()),
             is_complete: false,
@@ -130,11 +139,11 @@ impl Intake {
             log,
             audit_reader: Arc::new(reader),
             ingestion: Arc::clone(ingestion),
-            outlets: outlets.clone(),
+            notification_sinks: notification_sinks.clone(),
             topologies,
             last_read: text.clone(),
             last_tried: text,
-            error: fault,
+            error: load_error,
             retry: (Instant::now() + RETRY_MIN, RETRY_MIN),
             audited_versions: BTreeMap::new(),
             abandoned: BTreeMap::new(),
@@ -154,7 +163,7 @@ pub struct RunningIntake {
     log: Arc<EventLogInlet>,
     audit_reader: Arc<dyn LeasedTask>,
     ingestion: Arc<Ingestion>,
-    outlets: NotificationSinks,
+    notification_sinks: NotificationSinks,
     topologies: watch::Sender<Topology>,
     /// The file at the last poll.
     last_read: TopologyText,
@@ -252,8 +261,8 @@ impl RunningIntake {
 
     /// Marks the valid files as audited: loading them at a start is not a change.
     fn record_initial_versions(&mut self) {
-        let good = self.verdicts().into_iter().filter(|(_, verdict)| verdict.error.is_none());
-        self.audited_versions = good.map(|(name, verdict)| (name, (verdict.version, false))).collect();
+        let good = self.load_statuses().into_iter().filter(|(_, status)| status.error.is_none());
+        self.audited_versions = good.map(|(name, status)| (name, (status.version, false))).collect();
         self.publish_errors();
     }
 
@@ -328,7 +337,7 @@ impl RunningIntake {
         *self.ingestion.node.ledger.sinks.lock() = Some(loaded.sink_summaries());
         // The node looks at its leased tasks again when the notification sinks are replaced.
         *self.ingestion.tasks.lock() = loaded.reads_audit.then(|| Arc::clone(&self.audit_reader)).into_iter().collect();
-        self.outlets.replace(loaded.outbound.clone());
+        self.notification_sinks.replace(loaded.notification_sinks.clone());
         let Topology { sources, sinks, .. } = &loaded.topology;
         self.ingestion.buffers.lock().are_configured =
             sources.iter().any(|source| source.buffer.is_some()) || sinks.iter().any(|sink| sink.buffer.is_some());
@@ -338,46 +347,47 @@ impl RunningIntake {
     }
 
     /// Returns the load status of each file, by its name in the audit log.
-    fn verdicts(&self) -> BTreeMap<String, LoadStatus> {
+    fn load_statuses(&self) -> BTreeMap<String, LoadStatus> {
         let version =
             self.last_tried.as_ref().map(|text| LoadStatus::hash_content(text.as_bytes())).unwrap_or_default();
-        let mut verdicts =
+        let mut statuses =
             BTreeMap::from([(TOPOLOGY_AUDIT_NAME.to_owned(), LoadStatus { version, error: self.error.clone() })]);
         for list in self.loader.lists(&self.current) {
             let name = format!("lists/{}", list.path().to_string_lossy().trim_start_matches('/'));
             // Several transforms may read one file, each in its own way.
-            if verdicts.get(&name).is_none_or(|other| other.error.is_none()) {
-                verdicts.insert(name, list.load_status());
+            if statuses.get(&name).is_none_or(|other| other.error.is_none()) {
+                statuses.insert(name, list.load_status());
             }
         }
         for (name, count) in self.abandoned.iter().filter(|(_, count)| **count > 0) {
             let advice = format!("add it again, or delete pipeline/buffers/{name} in the data folder and send SIGHUP");
-            let fault = Some(format!("{count} events wait in the buffer of the removed component {name}: {advice}"));
-            verdicts.insert(format!("buffers/{name}"), LoadStatus { version: String::new(), error: fault });
+            let load_error =
+                Some(format!("{count} events wait in the buffer of the removed component {name}: {advice}"));
+            statuses.insert(format!("buffers/{name}"), LoadStatus { version: String::new(), error: load_error });
         }
-        for fault in verdicts.values_mut().filter_map(|verdict| verdict.error.as_mut()) {
-            *fault = fault.replace('\n', "; ").chars().take(ERROR_CHARACTERS_MAX).collect();
+        for load_error in statuses.values_mut().filter_map(|status| status.error.as_mut()) {
+            *load_error = load_error.replace('\n', "; ").chars().take(ERROR_CHARACTERS_MAX).collect();
         }
-        verdicts
+        statuses
     }
 
     fn publish_errors(&self) {
         *self.ingestion.config_errors.lock() =
-            self.verdicts().into_values().filter_map(|verdict| verdict.error).collect();
+            self.load_statuses().into_values().filter_map(|status| status.error).collect();
     }
 
     /// Audits each version that is new.
     async fn audit_new_versions(&mut self) {
         self.publish_errors();
         let node = Arc::clone(&self.ingestion.node);
-        let verdicts = self.verdicts();
-        self.audited_versions.retain(|name, _| verdicts.contains_key(name));
-        for (name, LoadStatus { version, error: fault }) in verdicts {
-            let audited = (version.clone(), fault.is_some());
+        let statuses = self.load_statuses();
+        self.audited_versions.retain(|name, _| statuses.contains_key(name));
+        for (name, LoadStatus { version, error: load_error }) in statuses {
+            let audited = (version.clone(), load_error.is_some());
             if self.audited_versions.insert(name.clone(), audited.clone()) == Some(audited) {
                 continue;
             }
-            match &fault {
+            match &load_error {
                 Some(reason) => tracing::error!(name, why = reason, "a file of the pipeline was refused"),
                 None => tracing::info!(name, "a file of the pipeline was reloaded"),
             }
@@ -385,7 +395,7 @@ impl RunningIntake {
                 tenant: Some(DEFAULT_TENANT.into()),
                 resource: Some(format!("pipeline/{}/{name}", node.local.name)),
                 values: Some((None, Some(serde_json::json!({"version": version}).to_string()))),
-                refused: fault,
+                refused: load_error,
                 node: node.local.id,
                 ..AuditDraft::new(audit::Action::ConfigUpdate)
             };

@@ -32,7 +32,7 @@ pub(super) struct LoadedTopology {
     pub(super) topology: Topology,
     pub(super) sinks: Sinks,
     /// The sinks for notifications about alerts and incidents.
-    pub(super) outbound: Vec<Arc<dyn Sink>>,
+    pub(super) notification_sinks: Vec<Arc<dyn Sink>>,
     /// Whether the source `audit` reaches a sink.
     pub(super) reads_audit: bool,
 }
@@ -63,13 +63,13 @@ pub(super) struct TopologyLoader {
 impl TopologyLoader {
     pub(super) fn new(
         config: &DetectionConfig,
-        (data, files): (&Path, &FileCipher),
+        (data, cipher): (&Path, &FileCipher),
         addresses: Arc<CountryLookup>,
         clock: &Arc<dyn Clock>,
         gate: &Gate,
     ) -> anyhow::Result<Self> {
         let egress = Egress::default();
-        let last_good = LastGoodStore::new(topology::folder(data).join("last-good"), files.clone());
+        let last_good = LastGoodStore::new(topology::folder(data).join("last-good"), cipher.clone());
         let address_lists = ListRegistry::default();
         let gate = gate.clone();
         let clock = Arc::clone(clock);
@@ -142,7 +142,7 @@ impl TopologyLoader {
         }
         let outbound = notification_sinks(&topology, &sinks)?;
         let reads_audit = !Plan::new(&topology)?.reachable_sinks(AUDIT).is_empty();
-        Ok(LoadedTopology { text: text.to_owned(), topology, sinks, outbound, reads_audit })
+        Ok(LoadedTopology { text: text.to_owned(), topology, sinks, notification_sinks: outbound, reads_audit })
     }
 
     fn open_sink(&self, entry: &SinkEntry, config: &SinkConfig) -> anyhow::Result<Arc<dyn Sink>> {

@@ -51,7 +51,7 @@ impl Ingestion {
         let resource = Some(format!("events/{source}"));
         let draft = AuditDraft { resource, ..self.node.caller_draft(requester, audit::Action::Ingest) };
         let dedup = match idempotency_key {
-            Some(key) => DedupMode::Request(idempotency(&requester.session, key, source, &lines)),
+            Some(key) => DedupMode::Request(idempotency_token(&requester.session, key, source, &lines)),
             None => DedupMode::Identities(line_identities(requester.session.tenant(), source, &lines)),
         };
         let received_ms = self.node.world.clock.wall_ms();
@@ -96,7 +96,7 @@ impl Ingestion {
 }
 
 /// Returns the idempotency key of a request. It includes the user, so that nobody can probe for others' requests.
-fn idempotency(session: &Session, key: &str, source: &str, lines: &[Bytes]) -> IdempotencyToken {
+fn idempotency_token(session: &Session, key: &str, source: &str, lines: &[Bytes]) -> IdempotencyToken {
     let scoped_key = [b"events/".as_slice(), &session.user().get().to_be_bytes(), key.as_bytes()].concat();
     let mut hasher = blake3::Hasher::new();
     for part in std::iter::once(source.as_bytes()).chain(lines.iter().map(|line| &**line)) {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_timestamped_lines_get_stable_identities() {
+    fn only_events_with_timestamp_get_deduplication_identity() {
         let acme = TenantId::new(7);
         let identities = |texts: &[&'static str]| line_identities(acme, "fw", &lines(texts));
         let both = identities(&[r#"{"time":1,"a":1}"#, r#"{"time":1,"a":1}"#]);

@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn body_accepts_only_json_objects_and_lists() {
+    fn ingest_body_parser_accepts_only_json_objects_and_lists() {
         for body in [
             "{\"a\":1}\r\n\n{\"b\":2}",
             "\u{feff}{\"a\":1}\n{\"b\":2}\n",

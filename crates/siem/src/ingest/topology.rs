@@ -111,9 +111,9 @@ fn translate_legacy_keys(config: &DetectionConfig) -> anyhow::Result<String> {
 pub struct RunningPipeline {
     pub(crate) monitor: PipelineMonitor,
     /// The folder with the dead letters.
-    pub(crate) dead_letters: PathBuf,
+    pub(crate) dead_letters_folder: PathBuf,
     /// The encryption of its files.
-    pub(crate) files: FileCipher,
+    pub(crate) cipher: FileCipher,
     /// A lock that admits one request on dead letters at a time.
     pub(crate) lock: Arc<tokio::sync::Mutex<()>>,
 }
@@ -197,7 +197,7 @@ impl EventLogInlet {
         match control.tenant(tenant) {
             _ if tenant == DEFAULT_TENANT => Ok(()),
             None => Err(SinkError::Permanent(format!("there is no tenant '{tenant}'"))),
-            Some(found_tenant) if !found_tenant.allows_region(self.node.region.id) => {
+            Some(existing) if !existing.allows_region(self.node.region.id) => {
                 Err(SinkError::Permanent(format!("events of '{tenant}' must not be in this region")))
             }
             Some(_) => Ok(()),
@@ -271,7 +271,7 @@ mod tests {
     use pipeline::topology::{DETECTOR, INCIDENTS};
 
     #[test]
-    fn identity_uses_position_or_content() {
+    fn event_deduplication_identity_depends_on_position_and_content() {
         let event = |stream: Option<&str>, sequence, received_ms, text: &'static str| RawEvent {
             source: SourceKind::Otlp,
             received_ms,
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn legacy_keys_translate_to_topology() {
+    fn legacy_source_settings_become_pipeline_topology() {
         let config: DetectionConfig =
             toml::from_str("syslog_udp = '127.0.0.1:0'\nsyslog_tcp = '127.0.0.1:0'\nfile = '/var/log/auth.log'")
                 .unwrap();

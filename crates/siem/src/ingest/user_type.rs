@@ -27,7 +27,7 @@ mod tests {
     use audit::{Action, AuditEvent, Outcome};
 
     #[test]
-    fn user_is_extracted_only_from_record_actions() {
+    fn user_is_extracted_only_from_audit_entries_about_records() {
         for (action, expected) in [
             (Action::RecordQuery, Some("billing")),
             (Action::RecordingListen, Some("billing")),

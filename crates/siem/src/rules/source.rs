@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn binary_embeds_every_pack_file() {
+    fn binary_embeds_all_built_in_rules_and_runbooks() {
         let files = std::fs::read_dir("../../cluster/rules").unwrap().map(|entry| entry.unwrap().file_name());
         let files: BTreeSet<String> = files.map(|name| name.into_string().unwrap()).collect();
         let rules = files.iter().filter(|name| name.ends_with(".yml")).map(String::as_str);
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn folder_extends_overrides_or_replaces_pack() {
+    fn rules_folder_can_extend_override_or_replace_built_in_rules() {
         let folder = tempfile::tempdir().unwrap();
         let source = |with_pack| RuleSource::new(with_pack, Some(folder.path().to_owned())).unwrap();
         let pack = rule_ids(&RuleSource::pack());

@@ -81,7 +81,7 @@ impl Search {
     pub fn export(&self) -> io::Result<Option<ArchiveExport>> {
         let Some(worker) = self.archive_worker() else { return Ok(None) };
         if recordings::archive::ArchiveHead::read(&*self.node.home_group().machine.read_store())?
-            .is_some_and(|head| head.has_inherited())
+            .is_some_and(|head| head.has_imported_node_archives())
         {
             return Ok(None);
         }

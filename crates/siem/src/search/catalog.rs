@@ -162,7 +162,7 @@ impl ArchiveBlobs {
         let sized = recordings::row::Blob::without_key(blob.size_bytes, [0; 32]);
         match copies.read(name, &sized, &blob.key, range).try_collect::<Vec<Bytes>>().await {
             Ok(chunks) => Ok(Some(chunks.concat().into())),
-            Err(_) if node.control().is_file_abandoned(name.tenant, blob.id) => Ok(None),
+            Err(_) if node.control().is_file_loss_accepted(name.tenant, blob.id) => Ok(None),
             Err(_) => Err(io::Error::other(format!(
                 "no node or object store responds with an intact copy of {name}; see `holdfast status`"
             ))),

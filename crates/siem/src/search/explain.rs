@@ -69,13 +69,13 @@ fn find_event(
     archive: &Archive,
     scope: &SearchScope,
     span: Span,
-    wanted: &EventSummary,
+    summary: &EventSummary,
 ) -> ApiResult<Option<(Arc<str>, Event)>> {
     let progress = SearchProgress::default();
     progress.set_timeout(FIND_TIMEOUT);
     let events = EventMerger::new(archive.snapshot(&scope.tenants, span), span, &scope.audit, &progress);
     let matched = events.take_while(|_| progress.check().is_ok()).find_map(|stored| {
-        let event = normalise_for(&stored.raw, stored.owner()).ok().filter(|event| event.id == wanted.id)?;
+        let event = normalise_for(&stored.raw, stored.owner()).ok().filter(|event| event.id == summary.id)?;
         // Audit log entries need more than the permission to search: `scope.audit` says which the session may read.
         let is_visible = stored.raw.source != SourceKind::Audit || scope.audit.allows(&stored.tenant, &event);
         is_visible.then_some((stored.tenant, event))

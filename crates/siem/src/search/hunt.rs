@@ -35,9 +35,9 @@ impl Search {
         } else {
             request.only.join(", ")
         };
-        let sent = describe_for_audit(&request, &hunt.rules);
+        let submitted_rules = describe_for_audit(&request, &hunt.rules);
         let gaps = self.catch_up_and_list_gaps(span).await?;
-        let details = json!({"rules": summary, "sent": sent, "from_ms": span.from_ms, "to_ms": span.to_ms});
+        let details = json!({"rules": summary, "sent": submitted_rules, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.audit_search(
             requester,
             audit::Action::EventsHunt,
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn audit_entry_identifies_sent_rules() {
+    fn hunt_audit_entry_has_ids_and_hash_of_submitted_rules() {
         let rule = |value: u8| {
             format!("title: A\nid: one\nlogsource: {{product: p}}\ndetection: {{s: {{x: {value}}}, condition: s}}\n")
         };

@@ -211,7 +211,7 @@ mod tests {
     use detection::RawEvent;
 
     #[test]
-    fn events_of_unknown_tenant_keep_their_owner() {
+    fn events_are_archived_under_tenant_even_if_it_is_unknown() {
         let archive = Archive::default();
         let event = |tenant: Option<&str>| {
             let bytes = r#"{"time":1000,"message":"x"}"#.into();

@@ -44,10 +44,9 @@ impl SearchScope {
             node.authorize_tenant(requester, name).await?;
         }
         let selected = if name == ALL_TENANTS { Tenants::All } else { Tenants::one(name) };
-        let admission = TenantConsent::for_session(node, &requester.session);
-        let excluded_tenants = if name == ALL_TENANTS { admission.refusing_tenant_count() } else { 0 };
-        let tenants =
-            if excluded_tenants == 0 { selected.clone() } else { admitting_tenants(node, &admission, archive) };
+        let consent = TenantConsent::for_session(node, &requester.session);
+        let excluded_tenants = if name == ALL_TENANTS { consent.refusing_tenant_count() } else { 0 };
+        let tenants = if excluded_tenants == 0 { selected.clone() } else { admitting_tenants(node, &consent, archive) };
         // A query cannot leave out tables or fields, so a limited auditor finds no entries about records.
         let full = if can_read_all_tables(node, &requester.session) { selected } else { Tenants::none() };
         // Sessions that handle incidents may see the audit log entries of their own tenant that do not name records.
@@ -60,10 +59,10 @@ impl SearchScope {
     pub(super) fn is_visible_to(&self, node: &Node, session: &Session) -> bool {
         let control = node.control();
         let capability = node.capability(session);
-        let admission = TenantConsent::for_session(node, session);
+        let consent = TenantConsent::for_session(node, session);
         let is_visible = |name: &str| {
             let id = control.tenant_ids.get(name).copied().unwrap_or(NONEXISTENT_TENANT);
-            admission.admits(name) && capability.check_tenant(Action::EventSearch, id).is_ok()
+            consent.admits(name) && capability.check_tenant(Action::EventSearch, id).is_ok()
         };
         let has_tenants = match &self.tenants {
             Tenants::All => control.tenants.values().all(|tenant| is_visible(tenant.name.as_str())),
@@ -102,11 +101,11 @@ async fn permit_platform(node: &Node, requester: &Requester, name: &str) -> ApiR
 }
 
 /// Returns the tenants that admit a session. The archive may have events under names that are no tenant's.
-fn admitting_tenants(node: &Node, admission: &TenantConsent, archive: Option<&Archive>) -> Tenants {
+fn admitting_tenants(node: &Node, consent: &TenantConsent, archive: Option<&Archive>) -> Tenants {
     let control = node.control();
     let existing = control.tenants.values().map(|tenant| Arc::<str>::from(tenant.name.as_str()));
     let archived = archive.into_iter().flat_map(|archive| archive.tenants(Span::ALL));
-    Tenants::Only(existing.chain(archived).filter(|name| admission.admits(name)).collect())
+    Tenants::Only(existing.chain(archived).filter(|name| consent.admits(name)).collect())
 }
 
 /// Returns a note about excluded audit log entries, whether or not there are any, so that it reveals nothing.

@@ -83,7 +83,7 @@ impl ArchiveWorker {
         let mut broken = self.archive().broken_files();
         let control = node.control();
         let files = self.catalog.archive.files().into_iter();
-        let lost = files.filter(|file| control.is_file_abandoned(TenantId::PLATFORM, blob_id(file).0));
+        let lost = files.filter(|file| control.is_file_loss_accepted(TenantId::PLATFORM, blob_id(file).0));
         broken.extend(lost.map(|file| (file.path.clone(), archive::blob::LOSS_ACCEPTED.into())));
         broken
     }
@@ -91,7 +91,7 @@ impl ArchiveWorker {
     /// Returns whether earlier events may be only in the archives of other nodes.
     pub fn is_takeover_pending(&self, node: &Node) -> bool {
         let is_pending = match self.catalog.head() {
-            Some(head) => !head.has_inherited(),
+            Some(head) => !head.has_imported_node_archives(),
             None => node.control().feature_version < machine::compat::since::SHARED_ARCHIVE,
         };
         is_pending && self.local().is_none()

@@ -162,9 +162,9 @@ impl ArchiveWriter<'_> {
             if self.is_blocked || archive.is_flush_due(node.world.clock.wall_ms(), interval_ms) && !self.flush().await?
             {
                 self.reader.pause(RETRY_DELAY).await;
-            } else if let Some(from) = self.pending_handovers.last().copied() {
+            } else if let Some(source_node) = self.pending_handovers.last().copied() {
                 self.reader.read_once(archive).await;
-                self.takeover_step(from).await?;
+                self.takeover_step(source_node).await?;
             } else {
                 self.reader.read(archive).await;
             }
@@ -282,10 +282,10 @@ impl ArchiveWriter<'_> {
 
     /// Performs one step of the takeover of a node's archive. After an error, the takeover pauses until the next
     /// maintenance run.
-    async fn takeover_step(&mut self, from: NodeId) -> Result<(), LeaseLost> {
+    async fn takeover_step(&mut self, source_node: NodeId) -> Result<(), LeaseLost> {
         let node = self.node;
         let archive = &self.worker.catalog.archive;
-        match node.call(from, &HandOverCall(self.head().epoch)).await {
+        match node.call(source_node, &HandOverCall(self.head().epoch)).await {
             Ok(HandOverStep::Behind(next))
                 if next.iter().any(|(stream, next)| archive.next_sequence(stream) < *next) =>
             {
@@ -296,7 +296,7 @@ impl ArchiveWriter<'_> {
             Ok(HandOverStep::Missing(rows)) if rows.is_empty() => {}
             Ok(HandOverStep::Missing(rows)) => self.commit(self.head(), &rows, &[]).await?,
             Ok(HandOverStep::Done(summary)) => {
-                self.end_takeover(from, summary).await?;
+                self.end_takeover(source_node, summary).await?;
                 self.pending_handovers.pop();
             }
             Err(_) => drop(self.pending_handovers.pop()),
@@ -304,7 +304,7 @@ impl ArchiveWriter<'_> {
         Ok(())
     }
 
-    async fn end_takeover(&mut self, from: NodeId, summary: HandOverSummary) -> Result<(), LeaseLost> {
+    async fn end_takeover(&mut self, source_node: NodeId, summary: HandOverSummary) -> Result<(), LeaseLost> {
         let node = self.node;
         let head = self.head();
         // A local archive that ends before the region's archive starts does not close the gap between them.
@@ -312,14 +312,14 @@ impl ArchiveWriter<'_> {
             let since_ms = head.inherited_since_ms.unwrap_or(u64::MAX).min(summary.complete_since_ms);
             self.commit(ArchiveHead { inherited_since_ms: Some(since_ms), ..head }, &[], &[]).await?;
         }
-        let name = node.node_name(from);
+        let name = node.node_name(source_node);
         let HandOverSummary { events, damaged_files, .. } = summary;
         let values =
             Some((None, Some(serde_json::json!({"rows": events, "damaged_files": damaged_files}).to_string())));
         let draft =
             AuditDraft { values, ..policy::draft(node, audit::Action::ArchiveAdopt, format!("nodes/{name}/archive")) };
         if node.write_audit(TenantId::PLATFORM, draft).await.is_ok()
-            && node.call(from, &RetireArchiveCall).await.is_ok()
+            && node.call(source_node, &RetireArchiveCall).await.is_ok()
         {
             tracing::info!(from = name, events, damaged_files, "the region has taken over the archive of a node");
         }

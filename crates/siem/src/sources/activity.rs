@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn only_steady_host_is_reported_once_per_outage() {
+    fn silence_is_reported_once_and_only_for_steady_hosts() {
         let mut activity = SourceActivity::default();
         run_minutes(&mut activity, 5, &[("guest", 0)]);
         for outage in [DAY_MINUTES, GRACE_MINUTES] {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn nights_and_weekends_are_not_silence() {
+    fn source_idle_at_night_and_weekends_is_not_reported() {
         let mut activity = SourceActivity::default();
         for minute in 0..60 * DAY_MINUTES {
             let is_call = minute / DAY_MINUTES % 7 < 5 && minute % DAY_MINUTES < 9 * 60 && minute % 7 == 0;
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn only_new_lasting_delay_is_reported() {
+    fn source_lag_is_reported_only_if_new_and_lasting() {
         let mut activity = SourceActivity::default();
         for (minutes, delay) in [(60, 0), (GRACE_MINUTES - 1, 90), (1, 0)] {
             assert!(run_minutes(&mut activity, minutes, &[("a", 0), ("b", delay), ("west", 300)]).is_empty());
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn host_moving_to_another_source_is_not_silent() {
+    fn host_that_switches_source_is_not_reported_as_silent() {
         for (minutes_on_new, alerts) in [(GRACE_MINUTES, 0), (70, 1)] {
             let mut old_source = SourceActivity::default();
             let mut new_source = SourceActivity::default();

@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn source_limit_is_per_tenant() {
+    fn number_of_tracked_event_sources_is_limited_per_tenant() {
         let mut counts = SourceCounts::default();
         (0..SOURCES_MAX + 7).for_each(|number| counts.count(0, "acme", &format!("s{number}"), None));
         counts.count(0, "bolt", "pbx", None);

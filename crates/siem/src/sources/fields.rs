@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn only_regular_field_is_reported_as_stopped() {
+    fn missing_event_field_is_reported_only_if_previously_regular() {
         let mut fields = FieldTracker::default();
         send(&mut fields, 20, r#"{"regular":1}"#, 100);
         send(&mut fields, 60, r#"{"regular":1,"sporadic":1}"#, 100);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn name_overflow_marks_all_fields_as_arriving() {
+    fn field_tracker_assumes_all_fields_arrive_beyond_name_limit() {
         let mut fields = FieldTracker::default();
         send(&mut fields, 1, r#"{"a":1,"b":1}"#, 1);
         assert!(fields.name_count() == 1 && fields.arriving_names().contains(WILDCARD));

@@ -53,10 +53,10 @@ impl Sources {
         // Thousands of rules take too long for the threads of requests.
         let analysis = node.world.background.spawn(async move {
             // The platform's own events always arrive.
-            let known = with_samples(EventCatalog::platform().with_samples([]), samples);
+            let catalog = with_samples(EventCatalog::platform().with_samples([]), samples);
             match tenant {
-                Some(tenant) => group_unmatchable_rules(&rules.for_tenant(&tenant), &known),
-                None => group_unmatchable_rules(&rules, &known),
+                Some(tenant) => group_unmatchable_rules(&rules.for_tenant(&tenant), &catalog),
+                None => group_unmatchable_rules(&rules, &catalog),
             }
         });
         let unfed = analysis.await.map_err(|error| internal_problem("the rules cannot be checked", &error))?;
@@ -69,20 +69,20 @@ impl Sources {
 }
 
 /// Adds log sources with their fields.
-pub(super) fn with_samples(mut known: EventCatalog, samples: Vec<(LogSource, BTreeSet<String>)>) -> EventCatalog {
+pub(super) fn with_samples(mut catalog: EventCatalog, samples: Vec<(LogSource, BTreeSet<String>)>) -> EventCatalog {
     for (source, mut fields) in samples {
         // Detection sets this field, after the event was counted.
         fields.insert(TENANT_FIELD.to_owned());
-        known.sources.push(source.clone());
-        known.samples.push((source, fields));
+        catalog.sources.push(source.clone());
+        catalog.samples.push((source, fields));
     }
-    known
+    catalog
 }
 
 /// Returns the rules that cannot match, by reason. Those that lack fields come first.
-fn group_unmatchable_rules(rules: &RuleSet, known: &EventCatalog) -> Vec<InactiveRules> {
+fn group_unmatchable_rules(rules: &RuleSet, catalog: &EventCatalog) -> Vec<InactiveRules> {
     let mut groups: BTreeMap<(bool, String, Vec<String>), Vec<String>> = BTreeMap::new();
-    for rule in find_inactive_rules(rules, known) {
+    for rule in find_inactive_rules(rules, catalog) {
         let name = rule.header.name.as_ref().unwrap_or(&rule.header.reference.id).to_string();
         groups
             .entry((rule.missing_fields.is_empty(), log_source_label(rule.source), rule.missing_fields))

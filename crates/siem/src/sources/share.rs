@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn lasting_fall_is_reported_once() {
+    fn lasting_drop_in_understood_events_is_reported_once() {
         let mut share = UnderstoodShare::default();
         send(&mut share, 0, 10);
         send(&mut share, 0, 1);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn fall_during_restart_is_reported() {
+    fn drop_in_understood_events_during_restart_is_reported() {
         let mut share = UnderstoodShare::default();
         send(&mut share, 0, 0);
         share.restore_baseline((1.0, HOUR_MS));
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn short_burst_of_unknown_text_is_ignored() {
+    fn short_burst_of_unparsed_events_is_not_reported() {
         let mut share = UnderstoodShare::default();
         for (now_ms, tenths) in [(0, 10), (MINUTE_MS, 0), (MINUTE_MS + SECOND_MS, 10)] {
             send(&mut share, now_ms, tenths);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn mostly_unknown_source_never_falls() {
+    fn mostly_unparsed_source_is_never_reported_as_degraded() {
         let mut share = UnderstoodShare::default();
         send(&mut share, 0, 2);
         (0..600).for_each(|second| send(&mut share, HOUR_MS + second * SECOND_MS, 10));

@@ -34,7 +34,11 @@ fn audit_logs(node: &Node) -> Vec<AuditLogView> {
 
 /// Checks that every leaf exists, that their tree has the root the node reports, and that details match their digests.
 // Invariant (audit): Every audit log verifies.
-pub fn logs_verify(world: &SimWorld, may_be_erased: &dyn Fn(&AuditEvent) -> bool, violations: &mut Violations) {
+pub fn audit_logs_are_valid(
+    world: &SimWorld,
+    may_be_erased: &dyn Fn(&AuditEvent) -> bool,
+    violations: &mut Violations,
+) {
     for node in world.running_nodes() {
         debug_assert_eq!(raft_groups(&node).len(), node.data_groups.count() + 1);
         for log in audit_logs(&node) {
@@ -78,7 +82,7 @@ const RESTART_WITHIN_US: u64 = 10_000_000;
 /// Returns whether the audit entry of a read may be missing: a node crashed right after the read, power was cut before
 /// the node restarted, and the log has a `table.open` entry for the same user in that region. `table_openers` has the
 /// region and login of each `table.open` entry.
-fn may_be_lost(op: &ClientOp, evidence: &RunEvidence, openers: &BTreeSet<(usize, String)>) -> bool {
+fn may_be_lost(op: &ClientOp, evidence: &RunEvidence, table_openers: &BTreeSet<(usize, String)>) -> bool {
     let is_followed_by = |faults: &[(usize, u64)], within_us| {
         let times = op.invoked_us..=op.returned_us.saturating_add(within_us);
         faults.iter().any(|(region, time_us)| *region == op.region && times.contains(time_us))
@@ -86,7 +90,7 @@ fn may_be_lost(op: &ClientOp, evidence: &RunEvidence, openers: &BTreeSet<(usize,
     op.is_read()
         && is_followed_by(&evidence.crashes, READ_DURABLE_WITHIN_US)
         && is_followed_by(&evidence.power_cuts, RESTART_WITHIN_US)
-        && openers.contains(&(op.region, TENANTS[op.tenant].login.to_owned()))
+        && table_openers.contains(&(op.region, TENANTS[op.tenant].login.to_owned()))
 }
 
 /// Returns the keys that an entry of combined reads lists.
@@ -122,7 +126,7 @@ fn check_combined_reads(
 pub fn everything_is_recorded_once(evidence: &RunEvidence, violations: &mut Violations) {
     // The entries by request id. `listed` has the region and key of each read in an entry of combined reads.
     let mut entries: BTreeMap<String, Vec<AuditEvent>> = BTreeMap::new();
-    let mut openers = BTreeSet::new();
+    let mut table_openers = BTreeSet::new();
     let mut listed = Vec::new();
     for region in &evidence.regions {
         // All regions have the same log of the control group, so it is read once.
@@ -135,7 +139,7 @@ pub fn everything_is_recorded_once(evidence: &RunEvidence, violations: &mut Viol
                     continue;
                 };
                 if event.action == audit::Action::TableOpen {
-                    openers.extend(event.user.clone().map(|user| (region.region, user)));
+                    table_openers.extend(event.user.clone().map(|user| (region.region, user)));
                 }
                 if event.action == audit::Action::RecordQuery && event.request_id.is_none() {
                     listed.extend(combined_read_keys(&log, &index).into_iter().map(|key| (region.region, key)));
@@ -164,7 +168,7 @@ pub fn everything_is_recorded_once(evidence: &RunEvidence, violations: &mut Viol
         .history
         .iter()
         .partition(|op| op.is_read() && op.tenant == COMBINED_READS_TENANT && !has_own_entry(op));
-    check_combined_reads(&combined, &listed, |op| may_be_lost(op, evidence, &openers), violations);
+    check_combined_reads(&combined, &listed, |op| may_be_lost(op, evidence, &table_openers), violations);
     for op in others.into_iter().filter(|op| op.outcome == OpOutcome::Ok) {
         // A replayed response is audited by the node that executed the first attempt.
         let Some((request, false)) = op.request else { continue };
@@ -181,7 +185,7 @@ pub fn everything_is_recorded_once(evidence: &RunEvidence, violations: &mut Viol
         let events = entries.get(&format!("{request:032x}")).map(Vec::as_slice).unwrap_or_default();
         let actual: Vec<&str> =
             events.iter().map(|event| event.action.as_str()).filter(|name| expected.contains(name)).collect();
-        if actual.len() != expected.len() && !may_be_lost(op, evidence, &openers) {
+        if actual.len() != expected.len() && !may_be_lost(op, evidence, &table_openers) {
             violations.push(format!(
                 "audit: {:?} of '{}' (request {request:032x}) has {actual:?}, not {expected:?}",
                 op.kind, op.key

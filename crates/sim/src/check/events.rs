@@ -180,7 +180,7 @@ fn last_in_chain<'a>(stored: &'a BTreeMap<String, StoredAlert>, id: &'a String) 
 
 /// Checks that each alert is in one incident, and that the alerts of every incident were raised.
 // Invariant (incidents): Each alert belongs to one incident.
-pub fn each_alert_is_filed_once(evidence: &RunEvidence, violations: &mut Violations) {
+pub fn each_alert_is_in_one_incident(evidence: &RunEvidence, violations: &mut Violations) {
     violations.extend(grouping_violations(&evidence.regions[0].node));
 }
 
@@ -244,7 +244,7 @@ mod tests {
     use super::format_truncated;
 
     #[test]
-    fn long_list_is_truncated_with_count() {
+    fn long_alert_list_is_truncated_with_count_of_omitted() {
         let names: Vec<String> = (0..1_000).map(|number: u32| number.to_string()).collect();
         assert_eq!(format_truncated(&names), "[0, 1, 2, 3, 4 and 995 more]");
         assert_eq!((format_truncated(&names[..2]), format_truncated(&[])), ("[0, 1]".to_owned(), "[]".to_owned()));

@@ -34,7 +34,7 @@ pub fn indexes_match_records(world: &SimWorld, violations: &mut Violations) {
             let state_store = data.machine.read_store();
             let records = all_rows(&*state_store, keys::DATA);
             let stored = all_rows(&*state_store, keys::AUXILIARY);
-            // The keys of index entries begin with `y`, see `keys::index_entries`.
+            // The keys of index entries begin with `y`, see `keys::index_prefix`.
             let stored: BTreeMap<_, _> = stored.into_iter().filter(|(key, _)| key.starts_with(b"y")).collect();
             let mut expected = BTreeMap::new();
             for (tenant, table) in
@@ -42,7 +42,7 @@ pub fn indexes_match_records(world: &SimWorld, violations: &mut Violations) {
             {
                 // `table_state` has the table's indexes and its changed fields; `resolve_record` returns a record as
                 // readers see it.
-                let derived = data.machine.table_state(*tenant, *table).unwrap_or_default();
+                let table_state = data.machine.table_state(*tenant, *table).unwrap_or_default();
                 let prefix = keys::record(*tenant, *table, "");
                 for (key, row) in records.iter().filter(|(key, _)| key.starts_with(&prefix)) {
                     let Ok(record) = decode::<Record>(row) else { continue };
@@ -52,11 +52,15 @@ pub fn indexes_match_records(world: &SimWorld, violations: &mut Violations) {
                             *table,
                             &state.index,
                             keys::record_key(key),
-                            &resolve_record(&record, &derived.evolved),
+                            &resolve_record(&record, &table_state.evolved),
                         )
                     };
                     expected.extend(
-                        derived.indexes.iter().flat_map(index_entries).map(|(row, position)| (row, position.to_vec())),
+                        table_state
+                            .indexes
+                            .iter()
+                            .flat_map(index_entries)
+                            .map(|(row, position)| (row, position.to_vec())),
                     );
                 }
             }

@@ -90,10 +90,10 @@ pub fn describe(world: &SimWorld) -> Vec<String> {
         };
         let known_epoch = node.topology().epoch;
         let applied_epoch = node.control().topology.epoch;
-        let serves = world.is_serving(id);
+        let is_serving = world.is_serving(id);
         let routes: Vec<u16> = partitions(&topology).map(|item| node.partition_group_id(item).get()).collect();
         lines.push(format!(
-            "{heading}: serves {serves}, epoch {known_epoch} (applied {applied_epoch}), routes {routes:?}"
+            "{heading}: serves {is_serving}, epoch {known_epoch} (applied {applied_epoch}), routes {routes:?}"
         ));
         lines.extend(raft_groups(&node).iter().map(|group| describe_replica(&node, group, &topology)));
     }

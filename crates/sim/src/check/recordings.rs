@@ -49,7 +49,7 @@ pub fn has_lost_file(world: &SimWorld) -> bool {
     let existing: BTreeSet<BlobName> = world.node_ids().into_iter().flat_map(|id| world.blob_names(id)).collect();
     world.running_nodes().any(|node| {
         let is_lost =
-            |name: &BlobName| !existing.contains(name) && !node.control().is_file_abandoned(name.tenant, name.id.0);
+            |name: &BlobName| !existing.contains(name) && !node.control().is_file_loss_accepted(name.tenant, name.id.0);
         live_blobs(&node).iter().any(|(name, _)| is_lost(name))
     })
 }

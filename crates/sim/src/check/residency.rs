@@ -64,7 +64,7 @@ impl ResidencyChecker {
     /// Checks that no node outside a tenant's regions stores the tenant's values. A region that the tenant has left may
     /// keep them in its audit log.
     // Invariant (erasure): A region that a tenant has left keeps its values only in the audit log.
-    pub fn nothing_stays_behind(&self, world: &SimWorld, violations: &mut Violations) {
+    pub fn no_values_remain_in_forbidden_regions(&self, world: &SimWorld, violations: &mut Violations) {
         for (node, tenant) in world.running_nodes().flat_map(|node| TENANTS.map(|tenant| (node.clone(), tenant.name))) {
             if node.control().tenant(tenant).is_some_and(|tenant| tenant.allows_region(node.region.id)) {
                 continue;

@@ -223,7 +223,7 @@ pub fn tenants_are_isolated(world: &SimWorld, violations: &mut Violations) {
 
 /// Checks that no row of any node has one of these texts, each of which ends with `~`.
 // Invariant (erasure): No row has anything of erased records or a deleted tenant.
-pub fn nothing_is_left(world: &SimWorld, erased: &[String], violations: &mut Violations) {
+pub fn no_erased_values_remain(world: &SimWorld, erased: &[String], violations: &mut Violations) {
     for node in world.running_nodes().filter(|_| !erased.is_empty()) {
         for (data, keyspace_index) in node
             .data_groups

@@ -42,8 +42,8 @@ impl Nemesis {
             // The real process exits as soon as a peer refuses it.
             tokio::select! {
                 biased;
-                _ = clone.wait_for(|is_twin| *is_twin) => break true,
-                _ = original.wait_for(|is_twin| *is_twin) => break false,
+                _ = clone.wait_for(|is_duplicate| *is_duplicate) => break true,
+                _ = original.wait_for(|is_duplicate| *is_duplicate) => break false,
                 () = sleep(SWITCH_INTERVAL) => {}
             }
         };

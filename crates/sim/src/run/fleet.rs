@@ -34,8 +34,8 @@ enum FleetCommand {
     CutOff(Vec<Node>),
     Destroy(Vec<Node>),
     AllowFaults(AllowedFaults),
-    ImposeHazard(Hazard),
-    LiftHazards,
+    InjectHazard(Hazard),
+    ClearHazards,
     StopRegion(usize),
     ReplaceRegion { region: usize, from_backup: bool },
 }
@@ -86,12 +86,12 @@ impl MachineProvider for FleetClient {
     }
 
     async fn inject_hazard(&self, hazard: Hazard) -> Result<(), String> {
-        self.send(FleetCommand::ImposeHazard(hazard)).await;
+        self.send(FleetCommand::InjectHazard(hazard)).await;
         Ok(())
     }
 
     async fn clear_hazards(&self) -> Result<(), String> {
-        self.send(FleetCommand::LiftHazards).await;
+        self.send(FleetCommand::ClearHazards).await;
         Ok(())
     }
 
@@ -239,9 +239,9 @@ impl Fleet {
         match command {
             FleetCommand::Install(id, node, latest_topology) => world.install(id, node, &latest_topology).await,
             FleetCommand::CutOff(nodes) => {
-                let doomed = to_ids(nodes);
-                let others: Vec<NodeId> = world.node_ids().into_iter().filter(|id| !doomed.contains(id)).collect();
-                world.network.partition(&doomed, &others);
+                let isolated = to_ids(nodes);
+                let others: Vec<NodeId> = world.node_ids().into_iter().filter(|id| !isolated.contains(id)).collect();
+                world.network.partition(&isolated, &others);
             }
             FleetCommand::Destroy(nodes) => {
                 for id in to_ids(nodes) {
@@ -249,19 +249,19 @@ impl Fleet {
                     world.destroy(id).await;
                 }
             }
-            FleetCommand::ImposeHazard(Hazard::Unreadable(files)) => world.hide_blobs(&files, None),
-            FleetCommand::ImposeHazard(Hazard::LastCopies(files, node)) => {
+            FleetCommand::InjectHazard(Hazard::Unreadable(files)) => world.hide_blobs(&files, None),
+            FleetCommand::InjectHazard(Hazard::LastCopies(files, node)) => {
                 world.hide_blobs(&files, conditions.id_of(node))
             }
-            FleetCommand::ImposeHazard(Hazard::NodeStopped(node)) => {
+            FleetCommand::InjectHazard(Hazard::NodeStopped(node)) => {
                 world.crash(to_ids(vec![node])[0], 0).await;
                 self.is_disturbed = true;
             }
-            FleetCommand::ImposeHazard(Hazard::SlowLink(node)) => {
+            FleetCommand::InjectHazard(Hazard::SlowLink(node)) => {
                 *conditions.distant_node.lock() = conditions.id_of(node);
                 world.start(to_ids(vec![node])[0], false).await;
             }
-            FleetCommand::ImposeHazard(Hazard::HiddenFromLeader(nodes)) => {
+            FleetCommand::InjectHazard(Hazard::HiddenFromLeader(nodes)) => {
                 let leaders: Vec<NodeId> = world
                     .running_nodes()
                     .filter(|node| node.control.group.is_leader())
@@ -272,10 +272,10 @@ impl Fleet {
                 self.is_disturbed = true;
                 self.cut_links = leaders.into_iter().zip(unseen.into_iter().cycle()).collect();
             }
-            FleetCommand::ImposeHazard(Hazard::FullDisk(node)) => self.full_disks = Some(to_ids(vec![node])),
+            FleetCommand::InjectHazard(Hazard::FullDisk(node)) => self.full_disks = Some(to_ids(vec![node])),
             // Simulated nodes have no pipeline.
-            FleetCommand::ImposeHazard(Hazard::SinkDown) => {}
-            FleetCommand::LiftHazards => {
+            FleetCommand::InjectHazard(Hazard::SinkDown) => {}
+            FleetCommand::ClearHazards => {
                 world.unhide_blobs();
                 self.full_disks.iter_mut().for_each(Vec::clear);
                 for (leader, unseen) in self.cut_links.drain(..) {

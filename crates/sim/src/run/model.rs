@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The size at which a chunk of a snapshot ends. A record with one large value takes two.
-const PIECE_BYTES: usize = 2_048;
+const SNAPSHOT_CHUNK_BYTES: usize = 2_048;
 /// The number of times that a cluster with backups is destroyed and restored.
 const RESTORE_COUNT: u32 = 2;
 /// The time that a healthy cluster has for anything that the workload waits for.
@@ -41,7 +41,7 @@ pub(crate) fn cluster_shape(swarm: &SwarmConfig) -> ClusterShape {
         nodes: nodes_per_region(seed),
         groups: 1 + u16::from(Random::new(seed, 0x57a9e).chance(30)),
         rules: RuleSnapshot::new(detection::rules::RuleSet::default()),
-        sizes: machine::ChunkSizes { chunk_bytes: PIECE_BYTES },
+        sizes: machine::ChunkSizes { chunk_bytes: SNAPSHOT_CHUNK_BYTES },
         bootstrap: setup::bootstrap_identity(seed, true),
         has_backups: swarm.has(Feature::Backups),
         without_destination: None,
@@ -61,7 +61,7 @@ pub(super) async fn start_workload(
     let settings = WorkloadSettings {
         clock_skew: skew,
         mean_pause: pause,
-        large_value_bytes: 3 * PIECE_BYTES / 2,
+        large_value_bytes: 3 * SNAPSHOT_CHUNK_BYTES / 2,
         timeout: WORKLOAD_TIMEOUT,
     };
     let started = Workload::start(Arc::new(ClusterApi::new(world)), &administrator, options.swarm(), settings).await;
@@ -124,11 +124,11 @@ pub(super) async fn run(options: RunOptions, world: &mut SimWorld, report: &mut 
     // Retry until erasures have finished. If the run erases anything, any tenant's audit entry may lack its values.
     let unsettled = || {
         let mut violations = check::stored_state_violations(world, &|event| erases && event.tenant.is_some());
-        state::nothing_is_left(world, &summary.erased, &mut violations);
+        state::no_erased_values_remain(world, &summary.erased_texts, &mut violations);
         violations.into_iter().next()
     };
     await_settled(world, Instant::now() + HEAL_TIMEOUT, unsettled).await?;
-    if swarm.has(Feature::Recordings) { await_repair(world, &summary.purged).await } else { Ok(()) }
+    if swarm.has(Feature::Recordings) { await_repair(world, &summary.purged_recording_ids).await } else { Ok(()) }
 }
 
 /// Injects faults for a time, repairs everything, and has the workload check the cluster.

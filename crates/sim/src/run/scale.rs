@@ -43,7 +43,7 @@ pub(super) fn resident_kib() -> Option<u64> {
 /// Adds the figures to the report's notes. `baseline_kib` is the resident memory before the first node started.
 pub(super) async fn run(
     options: RunOptions,
-    course: ChangeSequence,
+    change_sequence: ChangeSequence,
     baseline_kib: Option<u64>,
     world: &mut SimWorld,
     report: &mut RunReport,
@@ -52,7 +52,7 @@ pub(super) async fn run(
     let mut workload = model::start_workload(options, world, nemesis.skew_max(), CLIENT_PAUSE).await?;
     let (mut fleet, machines) = Fleet::new(world, TopologyNemesis::new(nemesis, FaultTarget::Nothing), false);
     let work = async {
-        workload.change_topology(machines, course, model::WORKLOAD_TIMEOUT).await;
+        workload.change_topology(machines, change_sequence, model::WORKLOAD_TIMEOUT).await;
         workload.stop_and_verify().await;
     };
     fleet.drive(world, Box::pin(work)).await;

@@ -91,9 +91,9 @@ async fn change_and_check(
         .into_iter()
         .chain(world.fatal_error())
         .for_each(|violation| world.trace.record_violation(violation));
-    await_settled(world, &mut fleet, &summary.erased).await?;
+    await_settled(world, &mut fleet, &summary.erased_texts).await?;
     if options.swarm().has(Feature::Recordings) && world.trace.violations().is_empty() {
-        await_repair(world, &summary.purged).await?;
+        await_repair(world, &summary.purged_recording_ids).await?;
     }
     if has_backups && world.trace.violations().is_empty() {
         world.refresh_description();
@@ -118,9 +118,9 @@ async fn restore_and_continue(
     fleet.residency_checker = previous.residency_checker;
     let work = async {
         workload.verify_restore(at_ms).await;
-        if let Some(course) = ChangeSequence::after_restore(options.seed).filter(|_| !workload.has_failed()) {
+        if let Some(change_sequence) = ChangeSequence::after_restore(options.seed).filter(|_| !workload.has_failed()) {
             workload.resume();
-            workload.change_topology(machines, course, model::WORKLOAD_TIMEOUT).await;
+            workload.change_topology(machines, change_sequence, model::WORKLOAD_TIMEOUT).await;
             workload.stop_and_verify().await;
         }
         if !workload.has_failed() {
@@ -139,8 +139,8 @@ async fn await_settled(world: &mut SimWorld, fleet: &mut Fleet, erased: &[String
         let unsettled = layout::every_change_ends(world).or_else(|| {
             // A region that a tenant has left may have erased the values in its audit log.
             let mut violations = check::stored_state_violations(world, &|event| event.tenant.is_some());
-            state::nothing_is_left(world, erased, &mut violations);
-            fleet.residency_checker.nothing_stays_behind(world, &mut violations);
+            state::no_erased_values_remain(world, erased, &mut violations);
+            fleet.residency_checker.no_values_remain_in_forbidden_regions(world, &mut violations);
             violations.into_iter().next()
         });
         let Some(violation) = unsettled else { break };

@@ -65,7 +65,7 @@ impl SimWorld {
             self.trace.log(format!("{} destroys its key, and stops", node.local.name));
             self.destroy(id).await;
             let link = self.network.join(Peer { node: id, region: node.region.id, zone: node.local.zone.clone() });
-            self.reporters.spawn(logging::in_node(id, async move {
+            self.key_destruction_reporters.spawn(logging::in_node(id, async move {
                 let keys = [format!("store key of {id}")];
                 loop {
                     let latest = known_topology.get();

@@ -44,7 +44,7 @@ fn memory_engine_passes_conformance_suite() {
 }
 
 #[test]
-fn crash_drops_unsynced_writes_and_callbacks() {
+fn simulated_crash_drops_unsynced_writes_and_callbacks() {
     let engine = MemoryEngine::new();
     let first = submit(&engine, 1, true);
     assert_eq!(engine.sync_first(1), 1);
@@ -62,7 +62,7 @@ fn crash_drops_unsynced_writes_and_callbacks() {
 }
 
 #[test]
-fn crash_may_persist_unacknowledged_writes() {
+fn simulated_crash_may_persist_unacknowledged_writes() {
     let engine = MemoryEngine::new();
     let receivers: Vec<_> = (1..=3).map(|index| submit(&engine, index, true)).collect();
     let restarted = engine.crash_after_writing(2);
@@ -71,7 +71,7 @@ fn crash_may_persist_unacknowledged_writes() {
 }
 
 #[test]
-fn crash_reverts_store_to_last_flush() {
+fn simulated_crash_reverts_state_store_to_last_flush() {
     let engine = MemoryEngine::new();
     let store = engine.state_store("g3", &["data"]).unwrap();
     put(&*store, "a", "flushed");
@@ -86,7 +86,7 @@ fn crash_reverts_store_to_last_flush() {
 }
 
 #[test]
-fn fake_sync_loses_acknowledged_writes() {
+fn crash_after_faked_sync_loses_acknowledged_writes() {
     let engine = MemoryEngine::new();
     let store = engine.state_store("g3", &["data"]).unwrap();
     engine.set_fake_syncs(true);
@@ -100,7 +100,7 @@ fn fake_sync_loses_acknowledged_writes() {
 }
 
 #[test]
-fn real_sync_covers_earlier_fake_syncs() {
+fn real_sync_persists_writes_of_earlier_faked_syncs() {
     let engine = MemoryEngine::new();
     engine.set_fake_syncs(true);
     commit(&MemoryFixture(engine.clone()), vec![append(GROUP, 1..=2)]).unwrap();
@@ -127,7 +127,7 @@ fn full_disk_fails_writes_until_restart() {
 }
 
 #[test]
-fn flipped_bit_returns_invalid_data() {
+fn memory_engine_reports_flipped_bit_as_invalid_data() {
     let engine = MemoryEngine::auto_sync();
     let store = engine.state_store("g3", &["data"]).unwrap();
     put(&*store, "a", "1");

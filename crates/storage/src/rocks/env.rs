@@ -42,8 +42,8 @@ pub(super) fn encrypted_env(store_key: &StoreKey) -> rocksdb::Env {
     let callbacks = EnvCallbacks {
         store_key,
         page_bytes: KEY_PAGE_BYTES,
-        begin: new_file,
-        open: old_file,
+        begin: create_file_key,
+        open: open_file_key,
         apply,
         end,
         release,
@@ -54,13 +54,13 @@ pub(super) fn encrypted_env(store_key: &StoreKey) -> rocksdb::Env {
     unsafe { rocksdb::Env::from_raw(holdfast_encrypted_env(&callbacks).cast()) }
 }
 
-unsafe extern "C" fn new_file(store_key: *const StoreKey, page: *mut u8) -> *mut StreamKey {
+unsafe extern "C" fn create_file_key(store_key: *const StoreKey, page: *mut u8) -> *mut StreamKey {
     // SAFETY: the store key lives as long as the environment, and the page has the size that was given with it.
     let (store_key, page) = unsafe { (&*store_key, from_raw_parts_mut(page, KEY_PAGE_BYTES)) };
     Box::into_raw(Box::new(fill_key_page(store_key, page)))
 }
 
-unsafe extern "C" fn old_file(
+unsafe extern "C" fn open_file_key(
     store_key: *const StoreKey,
     prefix: *const u8,
     size: usize,
@@ -81,22 +81,22 @@ unsafe extern "C" fn apply(key: *const StreamKey, offset: u64, data: *mut u8, si
     }
 }
 
-unsafe extern "C" fn end(key: *mut StreamKey) {
+unsafe extern "C" fn free_file_key(key: *mut StreamKey) {
     // SAFETY: it came from `Box::into_raw`, and its file is being closed.
     drop(unsafe { Box::from_raw(key) });
 }
 
-unsafe extern "C" fn release(store_key: *mut StoreKey) {
+unsafe extern "C" fn free_store_key(store_key: *mut StoreKey) {
     // SAFETY: it came from `Box::into_raw`, and its environment is being freed.
     drop(unsafe { Box::from_raw(store_key) });
 }
 
-unsafe extern "C" fn hold(store_key: *const StoreKey) -> *mut RotationGuard<'static> {
+unsafe extern "C" fn block_rotation(store_key: *const StoreKey) -> *mut RotationGuard<'static> {
     // SAFETY: the guard is dropped within the environment's call that takes it, so before the store key is freed.
     Box::into_raw(Box::new(unsafe { &*store_key }.block_rotation()))
 }
 
-unsafe extern "C" fn resume(hold: *mut RotationGuard<'static>) {
+unsafe extern "C" fn unblock_rotation(hold: *mut RotationGuard<'static>) {
     // SAFETY: it came from `Box::into_raw`, on this thread.
     drop(unsafe { Box::from_raw(hold) });
 }

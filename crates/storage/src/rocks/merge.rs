@@ -63,7 +63,7 @@ mod tests {
     use crate::{Batch, Engine as _, Keyspace, suite};
 
     #[test]
-    fn small_log_tables_merge_without_losing_rows() {
+    fn merging_small_audit_sst_files_loses_no_rows() {
         let folder = tempfile::tempdir().unwrap();
         let log = Keyspace(0);
         let engine = RocksEngine::open(folder.path(), RocksOptions::default()).unwrap();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn first_run_picks_adjacent_small_tables() {
+    fn sst_merge_picks_first_run_of_adjacent_small_files() {
         let run = |megabytes: &[usize]| {
             let table = |(index, megabytes): (usize, &usize)| LiveFile {
                 column_family_name: String::new(),

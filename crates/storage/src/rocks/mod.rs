@@ -170,8 +170,8 @@ fn inspect(directory: &Path, cipher: &FileCipher) -> Result<DirectoryContents, O
     let Some(format) = disk::read_small_file(&directory.join("FORMAT"))? else { return Ok(DirectoryContents::Empty) };
     let contents = match (format.strip_prefix(ENCRYPTED_FORMAT_PREFIX), cipher.key()) {
         (Some(_), None) => return Err(OpenError::MissingKey),
-        (Some(wanted), Some(key)) if wanted.trim_end() != key.id() => {
-            return Err(OpenError::WrongKey { wanted: wanted.trim_end().to_owned(), given: key.id() });
+        (Some(expected_id), Some(key)) if expected_id.trim_end() != key.id() => {
+            return Err(OpenError::WrongKey { wanted: expected_id.trim_end().to_owned(), given: key.id() });
         }
         (Some(_), Some(_)) => DirectoryContents::Encrypted,
         (None, _) if format == PLAIN_FORMAT => DirectoryContents::Plain,

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn write_evicts_only_its_range() {
+    fn range_cache_evicts_only_ranges_touched_by_write() {
         let cache = RangeCache::new(1 << 20);
         for (range, value) in [("b".."d", 1), ("d".."f", 2), ("f".."h", 3)] {
             insert(&cache, (0, 0), "sum", range, value);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_snapshot_neither_fills_nor_reads_cache() {
+    fn stale_snapshot_neither_fills_nor_reads_range_cache() {
         let cache = RangeCache::new(1 << 20);
         insert(&cache, (4, 5), "sum", "a".."c", 1);
         assert_eq!(get(&cache, 9, "sum", "a".."z"), (Some("c".into()), None));
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn full_cache_evicts_other_projections_first() {
+    fn full_range_cache_evicts_other_projections_first() {
         let cache = RangeCache::new(2_500);
         insert(&cache, (0, 0), "old", "a".."b", 0);
         for (range, value) in [("a".."b", 1), ("b".."c", 2), ("c".."d", 3)] {

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn hits_and_misses_are_cached_until_written() {
+    fn row_cache_keeps_present_and_absent_rows_until_written() {
         let cache = RowCache::new(SLOTS);
         for (key, stored) in [(b"a", Some(&b"old"[..])), (b"b", None)] {
             get(&cache, key, stored);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn read_overlapping_write_is_not_cached() {
+    fn row_read_during_write_is_not_cached() {
         let cache = RowCache::new(SLOTS);
         get(&cache, b"a", Some(b"old"));
         put(&cache, b"a", || {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn range_deletion_evicts_rows() {
+    fn range_deletion_evicts_cached_rows() {
         let cache = RowCache::new(SLOTS);
         get(&cache, b"m", Some(b"old"));
         cache.write([(&b"a"[..], Update::DeleteTo(b"z"))].into_iter(), || {});
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn cache_handles_collisions_and_skips_large_rows() {
+    fn row_cache_handles_collisions_and_skips_large_rows() {
         let cache = RowCache::new(SLOTS);
         let keys = || (0..3 * SLOTS).map(usize::to_be_bytes);
         for key in keys().chain(keys()) {

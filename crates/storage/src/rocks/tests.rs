@@ -93,7 +93,7 @@ fn bounds(engine: &RocksEngine) -> Option<(u64, u64)> {
 }
 
 #[test]
-fn torn_write_is_truncated_and_log_continues() {
+fn torn_wal_write_is_truncated_and_log_stays_writable() {
     let mut fixture = closed_log();
     for (cut, last) in [(3, 99), (1, 98)] {
         let wal = last_file(&fixture.directory.path().join("log"), ".log");
@@ -125,7 +125,7 @@ fn flipped_wal_bit_is_reported_as_damage() {
 }
 
 #[test]
-fn last_entry_survives_crash_or_reports_damage() {
+fn last_log_entry_survives_crash_or_damage_is_reported() {
     let mut fixture = RocksFixture::new();
     commit(&fixture, vec![append(GROUP, 1..=3)]).unwrap();
     let wal = last_file(&fixture.directory.path().join("log"), ".log");
@@ -163,7 +163,7 @@ fn corrupt_key_page_is_reported_as_damage() {
 }
 
 #[test]
-fn flipped_bit_in_log_table_is_reported() {
+fn flipped_bit_in_log_sst_file_is_reported() {
     let fixture = RocksFixture::new();
     commit(&fixture, vec![append(GROUP, 1..=2000)]).unwrap();
     let directory = fixture.directory.path().to_owned();
@@ -182,7 +182,7 @@ fn flipped_bit_in_log_table_is_reported() {
 }
 
 #[test]
-fn missing_log_is_reported_as_damage() {
+fn missing_log_database_is_reported_as_damage() {
     let fixture = closed_log();
     let log = fixture.directory.path().join("log");
     fs::rename(log.join("CURRENT"), log.join("gone")).unwrap();
@@ -192,7 +192,7 @@ fn missing_log_is_reported_as_damage() {
 }
 
 #[test]
-fn damaged_store_does_not_affect_others() {
+fn damaged_state_store_does_not_affect_other_stores() {
     type Corruption = fn(&Path);
     let corruptions: [Corruption; 4] = [
         |store| fs::remove_file(store.join("CURRENT")).unwrap(),
@@ -219,7 +219,7 @@ fn damaged_store_does_not_affect_others() {
 }
 
 #[test]
-fn flipped_bit_in_store_is_reported() {
+fn flipped_bit_in_state_store_is_reported() {
     let mut fixture = RocksFixture::new();
     let store = fixture.engine().state_store("g0", &["data"]).unwrap();
     put_rows(&*store, 5000);
@@ -250,7 +250,7 @@ fn only_zstd_keyspaces_set_compression_level() {
 }
 
 #[test]
-fn open_directory_rejects_second_engine() {
+fn second_engine_cannot_open_directory_in_use() {
     let fixture = RocksFixture::new();
     assert!(matches!(open(fixture.directory.path()), Err(OpenError::InUse)));
     assert!(matches!(check_directory(fixture.directory.path(), &cipher()), Err(OpenError::InUse)));
@@ -262,7 +262,7 @@ fn open_directory_rejects_second_engine() {
 }
 
 #[test]
-fn unknown_format_is_rejected() {
+fn data_directory_with_unknown_format_is_rejected() {
     let mut fixture = RocksFixture::new();
     fixture.engine = None;
     fs::write(fixture.directory.path().join("FORMAT"), "holdfast-storage 9\n").unwrap();
@@ -270,7 +270,7 @@ fn unknown_format_is_rejected() {
 }
 
 #[test]
-fn checkpoints_and_old_generations_are_removed() {
+fn dropped_checkpoints_and_replaced_databases_are_removed_from_disk() {
     let fixture = RocksFixture::new();
     let store = fixture.engine().state_store("g0", &["data"]).unwrap();
     put_rows(&*store, 100);
@@ -284,7 +284,7 @@ fn checkpoints_and_old_generations_are_removed() {
 }
 
 #[test]
-fn open_removes_leftovers_of_crashed_install() {
+fn opening_store_removes_leftovers_of_crashed_checkpoint_install() {
     let mut fixture = RocksFixture::new();
     let store = fixture.engine().state_store("g0", &["data"]).unwrap();
     put_rows(&*store, 10);
@@ -304,7 +304,7 @@ fn open_removes_leftovers_of_crashed_install() {
 
 // Invariant (durability): Nothing is acknowledged after the disk has failed.
 #[test]
-fn fatal_error_fails_all_later_writes() {
+fn fatal_disk_error_fails_all_later_writes() {
     let directory = tempfile::tempdir().unwrap();
     let (sender, fatal_errors) = mpsc::channel();
     let on_fatal: FatalErrorHandler = Box::new(move |reason| {
@@ -322,7 +322,7 @@ fn fatal_error_fails_all_later_writes() {
 }
 
 #[test]
-fn queued_submissions_share_syncs() {
+fn queued_log_writes_are_synced_together() {
     let fixture = RocksFixture::new();
     let (sender, receiver) = mpsc::channel();
     for index in 1..=2000 {
@@ -338,7 +338,7 @@ fn queued_submissions_share_syncs() {
 }
 
 #[test]
-fn purge_frees_disk_space() {
+fn purging_log_frees_disk_space() {
     const BATCH: u64 = 100;
     let directory = tempfile::tempdir().unwrap();
     // Small enough that nearly all entries leave the first level of tables.
@@ -368,7 +368,7 @@ fn purge_frees_disk_space() {
 }
 
 #[test]
-fn live_handle_keeps_directory_locked() {
+fn open_log_or_store_handle_keeps_data_directory_locked() {
     let mut fixture = RocksFixture::new();
     let log = fixture.engine().log();
     let store = fixture.engine().state_store("g0", &["data"]).unwrap();
@@ -381,7 +381,7 @@ fn live_handle_keeps_directory_locked() {
 }
 
 #[test]
-fn callback_may_submit_and_drop_last_handle() {
+fn log_callback_can_submit_writes_and_drop_last_handle() {
     let fixture = RocksFixture::new();
     let (sender, receiver) = mpsc::channel();
     let log = fixture.engine().log();
@@ -417,7 +417,7 @@ fn callback_may_submit_and_drop_last_handle() {
 }
 
 #[test]
-fn large_deleted_range_is_reclaimed() {
+fn disk_space_of_large_deleted_range_is_reclaimed() {
     let fixture = RocksFixture::new();
     let data = crate::Keyspace(0);
     let store = fixture.engine().state_store("data-1", &["data"]).unwrap();
@@ -438,7 +438,7 @@ fn large_deleted_range_is_reclaimed() {
 }
 
 #[test]
-fn full_compaction_fails_during_install() {
+fn full_compaction_fails_during_checkpoint_install() {
     let fixture = RocksFixture::new();
     let install = fixture.engine().state_store("data-1", &["data"]).unwrap().start_install().unwrap();
     assert!(fixture.engine().compact_state_stores(&[], &|| true).is_err());

@@ -32,7 +32,7 @@ mod tests {
     use rustix::process::Pid;
 
     #[test]
-    fn background_threads_have_lower_priority() {
+    fn rocksdb_background_threads_have_lower_priority() {
         let folder = tempfile::tempdir().unwrap();
         let _engine = crate::rocks::RocksEngine::open(folder.path(), crate::rocks::RocksOptions::default()).unwrap();
         let threads = std::fs::read_dir("/proc/self/task").unwrap().map(|thread| thread.unwrap().path());

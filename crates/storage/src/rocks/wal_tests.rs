@@ -58,7 +58,7 @@ fn classify_prefilled(file: &[u8], corrupt: impl FnOnce(&mut [u8])) -> WalTail {
 }
 
 #[test]
-fn prefilled_write_may_tear_within_header() {
+fn prefilled_wal_write_cut_within_header_is_classified_torn() {
     let (file, ends) = build_wal(&[content(400, 1), content(400, 2)]);
     for written in 1..=HEADER_BYTES + 1 {
         let tail = classify_prefilled(&file, |stored| stored[ends[0] + written..].fill(0));
@@ -98,7 +98,7 @@ fn check_lost_pages(before: usize, size: usize, key: Option<&[u8]>) {
 }
 
 #[test]
-fn encrypted_write_missing_any_sectors_is_torn() {
+fn encrypted_wal_write_missing_any_sectors_is_classified_torn() {
     let mut key = vec![0; 2 * BLOCK_BYTES];
     blake3::Hasher::new().finalize_xof().fill(&mut key);
     for shift in 1..=SECTOR_BYTES {
@@ -111,7 +111,7 @@ fn encrypted_write_missing_any_sectors_is_torn() {
 }
 
 #[test]
-fn plain_write_missing_any_pages_is_torn() {
+fn unencrypted_wal_write_missing_any_pages_is_classified_torn() {
     for shift in 1..=PAGE_BYTES {
         check_lost_pages(shift, 3, None);
         check_lost_pages(shift, 100, None);
@@ -119,7 +119,7 @@ fn plain_write_missing_any_pages_is_torn() {
 }
 
 #[test]
-fn trailing_zero_byte_does_not_hide_damage() {
+fn trailing_zero_byte_does_not_hide_wal_damage() {
     let (mut file, _) = build_wal(&[[content(PAGE_BYTES - HEADER_BYTES, 1), vec![0]].concat()]);
     assert_eq!(file[PAGE_BYTES..], [0]);
     file[100] ^= 4;
@@ -130,7 +130,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn torn_write_truncates_to_last_complete_record(
+    fn torn_wal_is_truncated_to_last_complete_record(
         records in records(), position in any::<prop::sample::Index>(),
     ) {
         let (file, ends) = build_wal(&records);
@@ -146,7 +146,7 @@ proptest! {
     }
 
     #[test]
-    fn flipped_bit_is_never_classified_as_torn(
+    fn flipped_wal_bit_is_never_classified_as_torn_write(
         records in records(), position in any::<prop::sample::Index>(), bit in 0_u8..8,
     ) {
         let (mut file, ends) = build_wal(&records);
@@ -159,7 +159,7 @@ proptest! {
     }
 
     #[test]
-    fn zero_pages_are_torn_only_at_end(records in records()) {
+    fn zeroed_wal_pages_count_as_torn_only_at_end(records in records()) {
         let (mut file, ends) = build_wal(&records);
         let valid_bytes = ends[ends.len() - 1];
         let grown = (valid_bytes + 2 * PAGE_BYTES).next_multiple_of(PAGE_BYTES);
@@ -174,7 +174,7 @@ proptest! {
     }
 
     #[test]
-    fn only_last_write_may_miss_pages(
+    fn missing_wal_pages_are_tolerated_only_in_last_write(
         before in records(), size in 20_000_usize..200_000, lost in prop::collection::vec(any::<bool>(), 64),
     ) {
         let (_, ends) = build_wal(&before);
@@ -206,7 +206,7 @@ proptest! {
     }
 
     #[test]
-    fn prefilled_zeros_do_not_hide_damage(records in records(), from_end in 1_usize..400, bit in 0_u8..8) {
+    fn prefilled_zeros_do_not_hide_wal_damage(records in records(), from_end in 1_usize..400, bit in 0_u8..8) {
         let (file, _) = build_wal(&records);
         prop_assert_eq!(classify_prefilled(&file, |_| {}), WalTail::Prefilled { valid_bytes: file.len() });
         let offset = file.len().saturating_sub(from_end);
@@ -216,7 +216,7 @@ proptest! {
     }
 
     #[test]
-    fn prefilled_write_may_tear_or_miss_sector(
+    fn incomplete_write_in_prefilled_wal_is_cut_off(
         before in records(), size in 600_usize..70_000, position in any::<prop::sample::Index>(), loses_one_sector: bool,
     ) {
         let valid_bytes = build_wal(&before).0.len();
@@ -231,7 +231,7 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..2000), from in 0_usize..300) {
+    fn wal_tail_classification_never_panics_on_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..2000), from in 0_usize..300) {
         let (mut file, _) = build_wal(&[content(from + 1, 3)]);
         file.extend(bytes);
         classify_tail(&file, &file, false);

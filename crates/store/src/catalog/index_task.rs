@@ -155,7 +155,7 @@ mod tests {
     use model::{FieldId, Index};
 
     #[test]
-    fn wrongly_dropped_index_is_rebuilt() {
+    fn index_dropped_by_outdated_leader_is_rebuilt() {
         let tenant = TenantId::new(1);
         let table = TableId::new(2);
         let index = Index { id: 1, fields: vec![FieldId::new(1).into()], unique: false };

@@ -117,7 +117,7 @@ type ConstraintFailure = (String, Option<String>);
 /// Checks records against constraints. Records must be passed in the order of their keys.
 pub(super) struct RecordChecker {
     /// The fields whose type or merge rule had already changed before this change.
-    evolved: FieldHistories,
+    previous_histories: FieldHistories,
     after: TableDefinition,
     constraints: Vec<NewConstraint>,
     patterns: PatternCache,
@@ -128,7 +128,7 @@ pub(super) struct RecordChecker {
 impl RecordChecker {
     pub fn new(before: TableDefinition, after: TableDefinition, constraints: Vec<NewConstraint>) -> Self {
         let (patterns, unique, result) = Default::default();
-        Self { evolved: before.details.evolved, after, constraints, patterns, unique, result }
+        Self { previous_histories: before.details.evolved, after, constraints, patterns, unique, result }
     }
 
     /// Returns whether its memory is used up, so that no further record may be added.
@@ -150,7 +150,7 @@ impl RecordChecker {
             let failure: Option<ConstraintFailure> = match constraint {
                 NewConstraint::Conversion(field) => {
                     let is_lost = field_value(&record, field.id) == Value::Null
-                        && field_value(&resolve_record(stored, &self.evolved), field.id) != Value::Null;
+                        && field_value(&resolve_record(stored, &self.previous_histories), field.id) != Value::Null;
                     is_lost.then(|| (format!("the text cannot be read as {}", field.kind.name()), None))
                 }
                 NewConstraint::Rule(id, rule) => {
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_tightened_rules_are_checked() {
+    fn schema_change_checks_records_only_against_tightened_rules() {
         let rule = |minimum: i64, maximum: i64, allowed: &[i64]| FieldRule {
             required: true,
             minimum: Some(Value::Int(minimum)),

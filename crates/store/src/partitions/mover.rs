@@ -76,11 +76,11 @@ pub(super) fn register(calls: &mut CallRegistry, node: &Arc<Node>) {
             .filter(|data| data.group.is_leader() && data.machine.current_export().is_none())?;
         data.group.transfer_leader(peer.node).await.ok()
     });
-    calls.register(node, |node, _: Peer, ListImported(attempt, span)| async move {
+    calls.register(node, |node, _: Peer, ListImported(attempt, range)| async move {
         let data = node.data_groups.get(&attempt.to)?;
         data.group.wait_applied(data.group.read_index().await?).await.ok()?;
         let machine = Arc::clone(&data.machine);
-        run_blocking(move || machine.imported_hashes(attempt, &span)).await.ok()?.ok()?
+        run_blocking(move || machine.imported_hashes(attempt, &range)).await.ok()?.ok()?
     });
     calls.register(node, |node, _: Peer, IsPlaced(group)| async move {
         node.data_groups.get(&group).filter(|_| node.holds(group)).map(|data| is_placed(&node, data))
@@ -306,18 +306,18 @@ impl PartitionMover<'_> {
 
     /// Sends the next batch, and returns whether there was one.
     async fn send_batch(&self, mut export: PartitionExport) -> Result<(PartitionExport, bool), MoveError> {
-        let (pieces, export) = match export.next_range_to_compare() {
-            Some(span) => {
-                let imported = self.node.call_holder(self.attempt.to, &ListImported(self.attempt, span)).await;
+        let (chunks, export) = match export.next_range_to_compare() {
+            Some(range) => {
+                let imported = self.node.call_holder(self.attempt.to, &ListImported(self.attempt, range)).await;
                 let imported = imported.map_err(|_| MoveError::Deferred("the target has not listed its rows"))?;
                 self.read_state(move |machine| Ok((machine.next_differing_chunks(&mut export, imported)?, export)))
                     .await?
             }
             None => self.read_state(move |machine| Ok((machine.next_chunks(&mut export)?, export))).await?,
         };
-        let has_sent = !pieces.is_empty();
-        for piece in pieces {
-            match commit(self.node, self.attempt.to, piece).await? {
+        let has_sent = !chunks.is_empty();
+        for chunk in chunks {
+            match commit(self.node, self.attempt.to, chunk).await? {
                 MoveOutcome::Imported(audit_size) => self.target_audit_size.store(audit_size, Relaxed),
                 other => return Err(MoveError::UnexpectedOutcome(other)),
             }
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn seal_waits_only_while_backlog_shrinks() {
+    fn partition_move_delays_sealing_only_while_backlog_shrinks() {
         assert_eq!(count_batches((0..1000).map(|sent| 1000 - sent + sent / 10 * 8)), 1000, "writes come in bursts");
         assert_eq!(count_batches(1..1000), STALLED_BATCHES_MAX);
         assert_eq!(count_batches((0..1000).map(|sent| 5 + sent % 2)), STALLED_BATCHES_MAX);

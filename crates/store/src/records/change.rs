@@ -204,11 +204,11 @@ impl Records {
         let visible_fields = target.visible_fields();
         let mut names = target.field_names();
         let table = target.table.id;
-        let mut constraints = self.known_table(target);
+        let mut constraints = self.table_constraints(target);
         for (field, default) in hidden_required_fields(target, &capability) {
             constraints.requires_hidden |= default.is_none();
             constraints.hidden_defaults.extend(default.map(|value| (field.id, field.merge, value.clone())));
-            let slot = target.evolved_fields().get(&field.id).map_or(field.id, |evolved| evolved.current_slot().id);
+            let slot = target.field_histories().get(&field.id).map_or(field.id, |history| history.current_slot().id);
             names.insert(slot, field.name.clone());
         }
         let operation = RecordOperation {
@@ -248,7 +248,7 @@ impl Records {
     /// Returns the constraints of a table, including constraints on fields that the session may not see. `stock_fields`
     /// are the counters that must not fall below zero. Records expire after the table's retention period, unless a
     /// legal hold applies.
-    fn known_table(&self, target: &AuthorizedTable) -> TableConstraints {
+    fn table_constraints(&self, target: &AuthorizedTable) -> TableConstraints {
         let tenant = target.tenant.id;
         let table = target.table.id;
         let control = self.node.control();
@@ -258,7 +258,7 @@ impl Records {
             .iter()
             .filter(|candidate| candidate.id == table)
             .flat_map(|candidate| &candidate.fields);
-        let floors = fields.filter(|field| target.rule(field.id).is_some_and(|rule| rule.is_stock(field.merge)));
+        let stock_fields = fields.filter(|field| target.rule(field.id).is_some_and(|rule| rule.is_stock(field.merge)));
         let indexes = target.details.iter().flat_map(|details| &details.indexes);
         let retention_ms =
             control.retention_ms(tenant, table).filter(|_| !control.retention.holds.contains_key(&tenant));
@@ -268,9 +268,9 @@ impl Records {
         };
         TableConstraints {
             version: target.table.version,
-            stock_fields: floors.map(|field| field.id).collect(),
+            stock_fields: stock_fields.map(|field| field.id).collect(),
             unique_indexes: indexes.filter(|index| index.unique).map(|index| index.id).collect(),
-            evolved: target.evolved_fields().clone(),
+            evolved: target.field_histories().clone(),
             expires_before: retention_ms.map(cutoff).unwrap_or_default(),
             ..TableConstraints::default()
         }

@@ -31,13 +31,13 @@ impl Records {
     ) -> ApiResult<ConflictList> {
         let gate = ReleaseGate::open(&self.node, requester);
         let tenant = self.node.authorize_tenant(requester, tenant).await?;
-        let bases = [CursorScope::for_region(&self.node)];
-        let after = page.after.as_deref().map(|cursor| decode_cursor(&bases, cursor)).transpose()?;
+        let scopes = [CursorScope::for_region(&self.node)];
+        let after = page.after.as_deref().map(|cursor| decode_cursor(&scopes, cursor)).transpose()?;
         let after = after.map(hex::decode).transpose().map_err(|_| invalid_token())?;
         let capability = self.node.capability(&requester.session);
         let to_view = |conflict: &Conflict| self.conflict_view(&tenant, &capability, conflict, values);
         let (mut conflicts, last) = self.conflict_page(&tenant, after, page.limit, to_view)?;
-        let next = last.map(|id| encode_cursor(&bases, &hex::encode(id)));
+        let next = last.map(|id| encode_cursor(&scopes, &hex::encode(id)));
         let resource = Some(format!("tenants/{}/conflicts", tenant.name));
         let fields = conflicts.iter().map(|conflict| format!("{}/{}", conflict.table, conflict.key)).collect();
         self.node

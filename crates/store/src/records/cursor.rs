@@ -215,7 +215,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn cursor_round_trips_only_in_same_scope(position in "[ a1.]{0,9}", ids in "[0-9]{4}") {
+        fn list_cursor_is_valid_only_in_its_original_scope(position in "[ a1.]{0,9}", ids in "[0-9]{4}") {
             let scopes = |ids: &str| [&ids[..2], &ids[2..]].map(|id| CursorScope { id: id.into(), mismatch_message: "changed" });
             let cursor = encode_cursor(&scopes(&ids), &position);
             prop_assert_eq!(decode_cursor(&scopes(&ids), &cursor), Ok(position.as_str()));
@@ -223,7 +223,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_text_never_panics(text in "[ 0-9.aé]{0,24}") {
+        fn cursor_and_feed_position_parsers_never_panic(text in "[ 0-9.aé]{0,24}") {
             let _ = (parse_table_position(&text), parse_index_position(&text), Visibility::parse(&text), HistoryAnchor::parse(&text));
         }
     }

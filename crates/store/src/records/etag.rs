@@ -26,7 +26,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn etag_round_trips_stamp(hlc: u64, region: u16, incarnation: u16, sequence: u64) {
+        fn record_version_round_trips_through_etag(hlc: u64, region: u16, incarnation: u16, sequence: u64) {
             let stamp = Stamp {
                 hlc: Hlc::from_bits(hlc),
                 origin: Origin::new(RegionId::new(region), incarnation),
@@ -36,7 +36,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_tags_never_panic(text in "[!#-~]{1,64}") {
+        fn etag_parser_never_panics(text in "[!#-~]{1,64}") {
             if let Some(tag) = Etag::new(text) {
                 let _ = parse(&tag);
             }

@@ -39,12 +39,12 @@ impl ExportSnapshot {
         limit: usize,
     ) -> ApiResult<(Vec<(String, Record)>, Option<Vec<u8>>)> {
         for _ in 0..EMPTY_SCANS_MAX {
-            let (records, more) =
+            let (records, next_position) =
                 find::scan(&self.reader, &self.target, self.filter.as_ref(), after.as_deref(), limit)?;
-            if !records.is_empty() || more.is_none() {
-                return Ok((records, more));
+            if !records.is_empty() || next_position.is_none() {
+                return Ok((records, next_position));
             }
-            after = more;
+            after = next_position;
         }
         Ok((Vec::new(), after))
     }
@@ -69,7 +69,7 @@ impl Records {
         self.check_export(pin_id, &snapshot, &reading.target)?;
         let shared = Arc::clone(&snapshot);
         let limit = request.limit;
-        let (rows, more) = self.run_low_priority(move || shared.read_page(after, limit)).await??;
+        let (rows, next_position) = self.run_low_priority(move || shared.read_page(after, limit)).await??;
         reading.require_schema(&rows).await?;
         let target = &reading.target;
         self.node.require_fields(target, false).await?;
@@ -80,7 +80,7 @@ impl Records {
             |(key, record): &(String, Record)| read::to_record_view(target, &fields, options.values, key, record);
         let mut records: Vec<RecordView> = rows.iter().filter_map(view).collect();
         let released = async {
-            if pin_id.is_some() || more.is_some() {
+            if pin_id.is_some() || next_position.is_some() {
                 self.node.require_recipient(requester, &target.tenant).await?;
             }
             self.node.export_table(requester, target, &fields, &mut records).await
@@ -94,8 +94,8 @@ impl Records {
         }
         let position = super::cursor::FeedPosition::new(snapshot.reader.vector(), snapshot.visibility);
         let token = self.sign_position(&reading.target, position)?;
-        let more = self.update_export_pin(pin_id, &snapshot, more)?;
-        Ok(ReadResponse { value: RecordPage { records, next: more }, token })
+        let next_position = self.update_export_pin(pin_id, &snapshot, next_position)?;
+        Ok(ReadResponse { value: RecordPage { records, next: next_position }, token })
     }
 
     /// Releases the snapshot of an export, if this node has it. It needs no permission check, because the page token is
@@ -141,9 +141,9 @@ impl Records {
         &self,
         pin_id: Option<u64>,
         snapshot: &Arc<ExportSnapshot>,
-        more: Option<Vec<u8>>,
+        next_position: Option<Vec<u8>>,
     ) -> ApiResult<Option<String>> {
-        let Some(more) = more else {
+        let Some(next_position) = next_position else {
             if let Some(id) = pin_id {
                 self.exports.remove(id);
             }
@@ -154,7 +154,7 @@ impl Records {
         if pin_id.is_none() {
             self.exports.insert(id, snapshot.target.tenant.id, Arc::clone(snapshot))?;
         }
-        Ok(Some(format!("{id:020} {}", hex::encode(more))))
+        Ok(Some(format!("{id:020} {}", hex::encode(next_position))))
     }
 }
 

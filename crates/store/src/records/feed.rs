@@ -68,7 +68,7 @@ impl Records {
     pub(super) async fn poll_changes(
         &self,
         mut reading: TableRead<'_>,
-        follow: &FeedOptions,
+        feed_options: &FeedOptions,
         options: &ReadOptions,
     ) -> ApiResult<ReadResponse<ChangeList>> {
         let tenant = reading.target.tenant.id;
@@ -80,7 +80,7 @@ impl Records {
         let mut position = match &options.token {
             Some(token) => self.parse_feed_position(&reading.target, token)?,
             None => {
-                self.resolve_selection(&reading.target, follow, options)?;
+                self.resolve_selection(&reading.target, feed_options, options)?;
                 let current = FeedPosition::new(data.machine.vector(partition), visibility);
                 return Ok(ReadResponse {
                     value: ChangeList::default(),
@@ -91,20 +91,20 @@ impl Records {
         Box::pin(self.reject_rolled_back_position(&reading.target, &position)).await?;
         // The token of a write does not say which restrictions its holder knows.
         let restrictions_ms = position.visibility.get_or_insert(visibility.with_restrictions_ms(0)).restrictions_ms;
-        if follow.restrictions {
+        if feed_options.restrictions {
             Box::pin(self.require_restrictions(restrictions_ms > visibility.restrictions_ms)).await?;
         }
-        if follow.live == Some(true) {
-            self.update_visibility(&mut position, &reading, follow)?;
+        if feed_options.live == Some(true) {
+            self.update_visibility(&mut position, &reading, feed_options)?;
             // A region that is behind the position would put outdated records into the live view.
             Box::pin(self.catch_up(tenant, options.token.as_deref())).await?;
         }
         // A consumer that does not wait has no other chance to see a write that was acknowledged just now.
-        if follow.wait.is_zero() {
+        if feed_options.wait.is_zero() {
             self.wait_for_read_index(tenant).await?;
         }
         let initial_vector = data.machine.vector(partition);
-        let deadline = started + follow.wait;
+        let deadline = started + feed_options.wait;
         let mut applied = data.machine.subscribe();
         let mut schema = self.node.control.machine.subscribe();
         let mut visibility_changed = false;
@@ -112,7 +112,7 @@ impl Records {
             applied.mark_unchanged();
             schema.mark_unchanged();
             let is_behind = !data.machine.vector(partition).covers(&position.seen);
-            let batch = self.read_audited_batch(&reading, &position, follow, options).await;
+            let batch = self.read_audited_batch(&reading, &position, feed_options, options).await;
             // If the table or the session's permissions have changed, the batch is discarded and read again.
             if !data.machine.has_defect(defects::FEED_OUTDATED) && !reading.is_current().await? {
                 if reading.target.table.id != table {
@@ -123,7 +123,7 @@ impl Records {
             let FeedBatch { changes, position: mut next, remaining, .. } = batch?;
             // Verified after the read, so that the batch cannot contain changes of a rolled-back history unnoticed.
             self.verify_anchor(&reading.target, &mut next)?;
-            visibility_changed |= self.update_visibility(&mut next, &reading, follow)?;
+            visibility_changed |= self.update_visibility(&mut next, &reading, feed_options)?;
             // An empty response needs the wait to be over, and the log to be scanned up to where it was at the start
             // (or for `SCAN_TIMEOUT`). A change with an unknown field is waited for instead, and ends in an error.
             let is_scanned = remaining == FeedBacklog::Empty
@@ -131,7 +131,7 @@ impl Records {
                 || started.elapsed() >= SCAN_TIMEOUT;
             let is_done = Instant::now() >= deadline && is_scanned && remaining != FeedBacklog::UnknownField;
             if !changes.is_empty() || is_done || self.node.stopping.load(Ordering::Relaxed) {
-                let stale = (visibility_changed || is_behind) && follow.live.is_none();
+                let stale = (visibility_changed || is_behind) && feed_options.live.is_none();
                 let value = ChangeList { changes, more: remaining != FeedBacklog::Empty, stale };
                 return Ok(ReadResponse { value, token: self.sign_position(&reading.target, next)? });
             }
@@ -141,7 +141,7 @@ impl Records {
                 FeedBacklog::Empty => {
                     _ = timeout_at(deadline.min(Instant::now() + POLL_INTERVAL), applied.changed()).await
                 }
-                FeedBacklog::UnknownField if started.elapsed() >= follow.wait.max(SCHEMA_TIMEOUT) => {
+                FeedBacklog::UnknownField if started.elapsed() >= feed_options.wait.max(SCHEMA_TIMEOUT) => {
                     let detail =
                         "the next change has a field that this node does not know yet: retry, or use another node";
                     return Err(Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER));
@@ -181,32 +181,32 @@ impl Records {
         &self,
         position: &mut FeedPosition,
         reading: &TableRead<'_>,
-        follow: &FeedOptions,
+        feed_options: &FeedOptions,
     ) -> ApiResult<bool> {
         let current = Visibility::capture(&self.node, &reading.requester, &reading.target);
         let current = position
             .visibility
-            .filter(|_| follow.restrictions)
+            .filter(|_| feed_options.restrictions)
             .map_or(current, |previous| current.with_restrictions_ms(previous.restrictions_ms));
         let differs = position
             .visibility
             .replace(current)
             .is_some_and(|previous| !previous.is_still_valid(current, &reading.target));
-        if differs && follow.live == Some(true) { Err(Problem::ChangesGone) } else { Ok(differs) }
+        if differs && feed_options.live == Some(true) { Err(Problem::ChangesGone) } else { Ok(differs) }
     }
 
     /// Returns the fields that a consumer gets, and its filter.
     fn resolve_selection<'a>(
         &self,
         target: &'a AuthorizedTable,
-        follow: &FeedOptions,
+        feed_options: &FeedOptions,
         options: &ReadOptions,
     ) -> ApiResult<(Cow<'a, [Field]>, Option<Filter>)> {
         let mut requested = requested_fields(target, options)?;
-        if follow.filter.is_none() && !follow.images {
+        if feed_options.filter.is_none() && !feed_options.images {
             return Ok((requested, None));
         }
-        let filter = follow.filter.as_deref().map(|text| filter::resolve(target, text, "filter")).transpose()?;
+        let filter = feed_options.filter.as_deref().map(|text| filter::resolve(target, text, "filter")).transpose()?;
         if !versions::is_history_enabled(target) {
             let message = "this needs the record as it was at each change, and the table keeps no earlier versions: \
                            set its 'history_days' to 1 or more";
@@ -226,23 +226,26 @@ impl Records {
         &self,
         reading: &TableRead<'_>,
         position: &FeedPosition,
-        follow: &FeedOptions,
+        feed_options: &FeedOptions,
         options: &ReadOptions,
     ) -> ApiResult<FeedBatch> {
         let TableRead { requester, target, .. } = reading;
-        let (requested, filter) = self.resolve_selection(target, follow, options)?;
+        let (requested, filter) = self.resolve_selection(target, feed_options, options)?;
         let consumer = FeedConsumer {
             target,
             requested: &requested,
             options,
             filter: filter.as_ref(),
-            wants_images: follow.images,
+            wants_images: feed_options.images,
             mask: visible_ids(target),
             seen: &position.seen,
         };
-        let restrictions =
-            if follow.restrictions { self.next_restrictions(&consumer, position, follow.limit)? } else { None };
-        let mut batch = restrictions.map_or_else(|| self.next_changes(&consumer, position, follow.limit), Ok)?;
+        let restrictions = if feed_options.restrictions {
+            self.next_restrictions(&consumer, position, feed_options.limit)?
+        } else {
+            None
+        };
+        let mut batch = restrictions.map_or_else(|| self.next_changes(&consumer, position, feed_options.limit), Ok)?;
         if !batch.changes.is_empty() {
             let records: Vec<String> = batch.changes.iter().map(audit_label).collect();
             let resource = format!("tenants/{}/tables/{}/changes", target.tenant.name, target.table.name);

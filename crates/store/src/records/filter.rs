@@ -72,15 +72,16 @@ fn convert_comparison(table: &Table, comparison: &FieldComparison<'_>) -> Result
         (None, ..) => return Err("the key is a text that is never null, and is compared as it is".into()),
     };
     comparison.form.check_kind(field.kind)?;
-    let test = |compare, value| Filter::Predicate(Predicate { field: field.id, form: comparison.form, compare, value });
+    let predicate =
+        |compare, value| Filter::Predicate(Predicate { field: field.id, form: comparison.form, compare, value });
     match (comparison.form, comparison.value.as_deref()) {
-        (ColumnForm::Plain | ColumnForm::Fold, None) => Ok(test(comparison.compare, Value::Null)),
+        (ColumnForm::Plain | ColumnForm::Fold, None) => Ok(predicate(comparison.compare, Value::Null)),
         (ColumnForm::Plain | ColumnForm::Fold, Some(text)) => {
-            Ok(test(comparison.compare, comparison.form.convert(parse_value(field, comparison.compare, text)?)))
+            Ok(predicate(comparison.compare, comparison.form.convert(parse_value(field, comparison.compare, text)?)))
         }
         (ColumnForm::Each | ColumnForm::Words, None) => Err("null is no member and no word".into()),
         (ColumnForm::Each, Some(text)) => match comparison.compare {
-            CompareOp::Equal | CompareOp::Prefix => Ok(test(comparison.compare, Value::Text(text.to_owned()))),
+            CompareOp::Equal | CompareOp::Prefix => Ok(predicate(comparison.compare, Value::Text(text.to_owned()))),
             _ => Err("members are compared with :, = or IN".into()),
         },
         (ColumnForm::Words, Some(text)) => {
@@ -88,7 +89,7 @@ fn convert_comparison(table: &Table, comparison: &FieldComparison<'_>) -> Result
             if !(1..=WORDS_MAX).contains(&words.len()) {
                 return Err(format!("1 to {WORDS_MAX} words of letters or digits, not {}", words.len()));
             }
-            Ok(Filter::All(words.into_iter().map(|word| test(CompareOp::Prefix, Value::Text(word))).collect()))
+            Ok(Filter::All(words.into_iter().map(|word| predicate(CompareOp::Prefix, Value::Text(word))).collect()))
         }
     }
 }

@@ -45,13 +45,13 @@ impl IndexSelector<'_> {
     /// Returns the range of one plain index that serves the query, if there is one, with that index. `pinned_index` is
     /// the index that earlier pages used.
     pub fn simple_range(&self, pinned_index: Option<u16>) -> ApiResult<Option<(IndexRange, &Index)>> {
-        let Some(tests) = self.query.simple_tests() else { return Ok(None) };
+        let Some(predicates) = self.query.simple_predicates() else { return Ok(None) };
         let order = self.query.order.columns.first().copied();
         pinned_index.map_or(Ok(()), |pinned_index| check_pinned_index(self.target, pinned_index))?;
         let mut ready = self.ready_indexes();
         ready.retain(|index| pinned_index.is_none_or(|pinned_index| index.id == pinned_index));
-        match simple::choose_index(self.target, &ready, &tests, order) {
-            Some(index) => Ok(Some((simple::index_range(self.target, index, &tests, order), index))),
+        match simple::choose_index(self.target, &ready, &predicates, order) {
+            Some(index) => Ok(Some((simple::index_range(self.target, index, &predicates, order), index))),
             None if pinned_index.is_some() => Err(index_building_error()),
             None => Ok(None),
         }
@@ -59,8 +59,8 @@ impl IndexSelector<'_> {
 
     /// Returns [`Self::simple_range`] for a count, which reads no record if the bounds guarantee all conditions.
     pub fn range_for_count(&self) -> ApiResult<Option<IndexRange>> {
-        let selected = self.simple_range(None)?.zip(self.query.simple_tests());
-        Ok(selected.map(|((range, index), tests)| simple::drop_covered_conditions(index, &tests, range)))
+        let selected = self.simple_range(None)?.zip(self.query.simple_predicates());
+        Ok(selected.map(|((range, index), predicates)| simple::drop_covered_conditions(index, &predicates, range)))
     }
 
     /// Returns the plans for a first page, the best one first.
@@ -70,7 +70,7 @@ impl IndexSelector<'_> {
 
     pub fn build_search(&self, plan: SearchPlan, after: Option<Vec<u8>>, limit: usize) -> RecordSearch {
         let filter = self.query.filter.clone();
-        let evolved = self.target.evolved_fields().clone();
+        let evolved = self.target.field_histories().clone();
         RecordSearch { plan, filter, evolved, after, limit: u32::try_from(limit).unwrap_or(u32::MAX) }
     }
 
@@ -82,7 +82,7 @@ impl IndexSelector<'_> {
         let has_texts = fields.any(|field| matches!(field.kind, FieldKind::Text | FieldKind::Bytes));
         has_texts.then(|| TextOrder {
             columns,
-            evolved: self.target.evolved_fields().clone(),
+            evolved: self.target.field_histories().clone(),
             next: next.map(str::to_owned),
         })
     }

@@ -43,7 +43,7 @@ pub struct Records {
     /// Finds the binary that runs SQL queries. It may be installed while the node runs.
     locate_search_binary: OnceLock<fn() -> Option<PathBuf>>,
     spare_process: Arc<spare::SpareProcess>,
-    query_slots: slots::QueryLimiter,
+    query_limiter: slots::QueryLimiter,
     node: Arc<Node>,
     patterns: PatternCache,
     recovery_points: recovery_limits::RpoState,
@@ -55,7 +55,7 @@ impl Records {
             exports: pins::PinRegistry::new(),
             locate_search_binary: OnceLock::new(),
             spare_process: Arc::default(),
-            query_slots: Default::default(),
+            query_limiter: Default::default(),
             recovery_points: recovery_limits::RpoState::new(&node),
             node,
             patterns: Default::default(),

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn pins_are_capped_and_expire() {
+    async fn export_snapshots_are_limited_per_tenant_and_expire() {
         let pins = PinRegistry::new();
         let value = Arc::new(());
         let started = Instant::now();

@@ -389,7 +389,7 @@ pub(super) fn to_record_view(
         .collect();
     let version = visible.version();
     let unconverted =
-        unconvertible_fields(record, &visible, target.evolved_fields()).filter_map(name).cloned().collect();
+        unconvertible_fields(record, &visible, target.field_histories()).filter_map(name).cloned().collect();
     let etag = etag::from_stamp(version);
     let updated_ms = version.hlc.wall_ms();
     Some(RecordView { key: key.to_owned(), etag, updated_ms, fields, unconverted })

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delay_starts_at_half_limit_and_is_capped() {
+    fn write_delay_starts_at_half_the_rpo_and_is_capped() {
         let delays_ms = |limit_ms, exposures_ms: [u64; 4]| {
             exposures_ms.map(|exposure_ms| write_delay(exposure_ms, limit_ms).as_millis())
         };

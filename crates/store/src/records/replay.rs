@@ -29,7 +29,7 @@ impl Records {
         let Some(idempotency) = idempotency_key(&self.node, &requester.session, options) else {
             return Err(problem);
         };
-        let transact = RecordTransaction {
+        let transaction = RecordTransaction {
             tenant,
             schema_version: 0,
             operations: Vec::new(),
@@ -40,7 +40,7 @@ impl Records {
         let tables = ConstraintsByTable::new();
         let home = self.node.region.id;
         let command = Command::Write(WriteCommand {
-            transaction: transact,
+            transaction,
             tables,
             home,
             has_requested_stock: false,

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn queries_are_limited_per_tenant_and_node() {
+    async fn concurrent_sql_queries_are_limited_per_tenant_and_node() {
         let limiter = QueryLimiter::default();
         let mut permits = Vec::new();
         for tenant in [1, 1, 1, 2, 3, 4] {

@@ -52,8 +52,8 @@ type ReadFields = BTreeSet<(String, String)>;
 struct JsonRow(Vec<serde_json::Value>);
 
 impl Exportable for JsonRow {
-    fn mask(&mut self, inspection: &mut Masker) -> bool {
-        self.0.iter_mut().map(|value| inspection.mask_json(value)).filter(|is_masked| *is_masked).count() > 0
+    fn mask(&mut self, masker: &mut Masker) -> bool {
+        self.0.iter_mut().map(|value| masker.mask_json(value)).filter(|is_masked| *is_masked).count() > 0
     }
 }
 
@@ -160,7 +160,7 @@ impl Records {
             let detail = "the program holdfast-search is not installed beside this node's holdfast";
             return Err(Problem::unavailable(UnavailableReason::Starting, detail, RETRY_AFTER));
         };
-        let permit = self.query_slots.acquire(tenant.id).await?;
+        let permit = self.query_limiter.acquire(tenant.id).await?;
         let spare = Arc::clone(&self.spare_process);
         let threads = self.node.world.background.clone();
         let start = move || {
@@ -280,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn result_is_counted_by_rows_or_size() {
+    fn sql_result_is_charged_by_row_count_or_size() {
         let count_for = |count: usize, size_bytes: usize| {
             let rows = vec![vec![model::Value::Text("x".repeat(size_bytes))]; count];
             count_returned_records(&Ok(QueryOutput { rows, ..QueryOutput::default() }))

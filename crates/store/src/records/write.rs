@@ -178,7 +178,7 @@ impl Records {
             let (tenant_info, (written, _, differences)) = 'attempts: loop {
                 let control_version = self.node.control().version;
                 let tenant_info = self.node.authorize_tenant(requester, tenant).await?;
-                if mode != TransactionMode::Plain && self.node.control().feature_version < since::COMPARISONS {
+                if mode != TransactionMode::Plain && self.node.control().feature_version < since::WRITE_DIFFS {
                     return Err(Problem::conflict(UPGRADE_REQUIRED));
                 }
                 comparable.clear();
@@ -288,7 +288,7 @@ impl Records {
         let is_dry_run = matches!(detail, ResultDetail::Differences(Some(_)));
         let is_write =
             !is_dry_run && operations.iter().any(|operation| !matches!(operation.change, OperationChange::Check));
-        let transact = RecordTransaction {
+        let transaction = RecordTransaction {
             tenant: tenant.id,
             schema_version: tenant.tables.iter().map(|table| table.version).max().unwrap_or(0),
             operations,
@@ -300,16 +300,9 @@ impl Records {
             trace: trace::current_trace(),
         };
         // With one region, no other can supply stock, so a shortage is final.
-        let has_asked = tenant.allowed_regions.len() == 1;
+        let has_requested_stock = tenant.allowed_regions.len() == 1;
         // 1. Proposes the command here or in the home region.
-        let base = WriteCommand {
-            transaction: transact,
-            tables,
-            home,
-            has_requested_stock: has_asked,
-            read_audit: None,
-            residence,
-        };
+        let base = WriteCommand { transaction, tables, home, has_requested_stock, read_audit: None, residence };
         let mut command = match detail {
             ResultDetail::None => Command::Write(base),
             ResultDetail::Records(view) => Command::Write(WriteCommand { read_audit: Some(*view), ..base }),
@@ -342,8 +335,8 @@ impl Records {
         {
             outcome = Box::pin(self.commit_in_region_with_stock(tenant, &command, outcome, options)).await?;
         }
-        let (Command::Write(WriteCommand { transaction: transact, .. })
-        | Command::Diff(DiffCommand { write: WriteCommand { transaction: transact, .. }, .. })) = command
+        let (Command::Write(WriteCommand { transaction, .. })
+        | Command::Diff(DiffCommand { write: WriteCommand { transaction, .. }, .. })) = command
         else {
             unreachable!("the command was built above as a write or a comparison")
         };
@@ -352,7 +345,7 @@ impl Records {
             Outcome::WrittenWithRecords(written, records) => (written, records, Vec::new()),
             Outcome::WrittenWithDiff(written, differences) => (written, Vec::new(), differences),
             Outcome::Refused(refusal) => {
-                return Err(self.explain_refusal(tenant, refusal, &transact.operations, &references));
+                return Err(self.explain_refusal(tenant, refusal, &transaction.operations, &references));
             }
             Outcome::Deferred(Deferral::Outdated) => return Ok(None),
             Outcome::Deferred(deferral) => return Err(deferral_to_problem(&deferral)),
@@ -431,10 +424,10 @@ impl Records {
             let message = format!("there is no record '{}' to refer to", reference.key);
             return Problem::invalid(reference.path.clone(), message);
         }
-        let TransactionRefusal::NotUnique(location, index) = refusal else {
+        let TransactionRefusal::NotUnique(operation_index, index) = refusal else {
             return refusal_to_problem(refusal, &operations[..count]);
         };
-        let operation = &operations[location as usize];
+        let operation = &operations[operation_index as usize];
         let details = self.node.control().details(tenant.id, operation.table);
         let index = details.as_ref().and_then(|details| details.indexes.iter().find(|candidate| candidate.id == index));
         let table = tenant.tables.iter().find(|table| table.id == operation.table);
@@ -445,7 +438,8 @@ impl Records {
                 None => "values".to_owned(),
             };
         let message = format!("another record has the same {field_names}, which must be unique");
-        Problem::conflict(message).in_operation(has_multiple_records(&operations[..count]).then_some(location as usize))
+        Problem::conflict(message)
+            .in_operation(has_multiple_records(&operations[..count]).then_some(operation_index as usize))
     }
 }
 

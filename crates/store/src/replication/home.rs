@@ -60,10 +60,10 @@ pub async fn retry_deferred(
     while Instant::now() < deadline {
         match (&outcome, &mut *command) {
             (
-                Outcome::Deferred(Deferral::StockNeeded(wants)),
+                Outcome::Deferred(Deferral::StockNeeded(shortfalls)),
                 Command::Write(write) | Command::Diff(DiffCommand { write, dry_run: None }),
             ) if !skips_stock_fetch => {
-                let fetched = fetch_stock(node, write, wants, deadline).await;
+                let fetched = fetch_stock(node, write, shortfalls, deadline).await;
                 // Once every region has given what it can, a lack of stock is final: the write is refused.
                 write.has_requested_stock = fetched == StockFetchResult::Exhausted;
                 unresponsive = if let StockFetchResult::TimedOut(region) = fetched { Some(region) } else { None };
@@ -83,7 +83,7 @@ pub async fn retry_deferred(
 async fn fetch_stock(
     node: &Node,
     write: &WriteCommand,
-    wants: &[StockShortfall],
+    shortfalls: &[StockShortfall],
     deadline: Instant,
 ) -> StockFetchResult {
     let tenant = write.transaction.tenant;
@@ -100,7 +100,7 @@ async fn fetch_stock(
     let home = write.home;
     let residence = write.residence.clone();
     let handover =
-        StockHandover { tenant, to, home, region_count, shortfalls: wants.to_vec(), evolved, draft, residence };
+        StockHandover { tenant, to, home, region_count, shortfalls: shortfalls.to_vec(), evolved, draft, residence };
     let request = async |region: RegionId| {
         let result = forward(node, region, Command::StockHandover(handover.clone()), VersionVector::new()).await;
         let Ok((_, Outcome::HandedOver(changes, is_fully_supplied))) = result else { return None };

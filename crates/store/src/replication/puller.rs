@@ -490,7 +490,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_non_transient_alarms_are_audited() {
+    fn only_non_transient_replication_alarms_are_audited() {
         let origin = Origin { region: RegionId::new(2), incarnation: 0 };
         let action = |alarm: LinkAlarm| audit_fields(&alarm).map(|(action, ..)| action);
         let future_stamp = LinkAlarm::FutureTimestamp { origin, sequence: 7, ahead_ms: 90_000 };

@@ -40,7 +40,7 @@ fn skips_content(node: &Node, control: &ControlState, changes: &[Change]) -> boo
 fn decide_intake(node: &Node, control: &ControlState, change: &Change) -> IntakeDecision {
     let topology = &*control.topology;
     let local_region = node.region.id;
-    if node.home_group().machine.has_defect(machine::defects::LEAVER_SUPPLIED)
+    if node.home_group().machine.has_defect(machine::defects::CONTENT_SENT_TO_FORMER_REGION)
         && residency::is_for_former_region(topology, change, local_region)
     {
         return IntakeDecision::RequireContent;

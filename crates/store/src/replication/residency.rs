@@ -82,7 +82,7 @@ pub(super) fn decide_intake(
     }
 }
 
-/// For `defects::LEAVER_SUPPLIED`: returns whether a change has content of a tenant that a region has left.
+/// For `defects::CONTENT_SENT_TO_FORMER_REGION`: returns whether a change has content of a tenant that a region has left.
 pub(super) fn is_for_former_region(topology: &Topology, change: &Change, region: RegionId) -> bool {
     let residence = topology.residences.get(&change.header.tenant);
     change.body().is_some() && residence.is_some_and(|current| current.former.contains(&region))
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn content_follows_tenant_between_regions() {
+    fn change_content_goes_only_to_regions_of_moving_tenant() {
         let mut topology = Topology::default();
         let with_content = change(EU, 1);
         let header_only = change(EU, 1).without_content();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_lost_content_is_skipped() {
+    fn change_content_is_skipped_only_if_lost_with_removed_region() {
         let cut = |last: u64| {
             let vector: VersionVector = [(Origin::new(REMOVED, 0), last)].into_iter().collect();
             BTreeMap::from([(PartitionId::new(0), vector)])

@@ -203,7 +203,7 @@ fn next_response(
         },
         |change| match control.tenants.get(&change.header.tenant) {
             Some(_)
-                if machine.has_defect(machine::defects::LEAVER_SUPPLIED)
+                if machine.has_defect(machine::defects::CONTENT_SENT_TO_FORMER_REGION)
                     && residency::is_for_former_region(topology, change, peer) =>
             {
                 DeliveryForm::WithContent

@@ -158,7 +158,7 @@ fn snapshot_scope(
             let rules =
                 table.fields.iter().chain(&details.retired).flat_map(|field| match details.evolved.get(&field.id) {
                     // Each slot of a field merges by the rule that the field had then.
-                    Some(evolved) => evolved.slots.iter().map(|slot| (slot.id, slot.merge)).collect(),
+                    Some(field_history) => field_history.slots.iter().map(|slot| (slot.id, slot.merge)).collect(),
                     None => vec![(field.id, field.merge)],
                 });
             // The receiver needs to know the fields with the merge rule `min` to join their values.

@@ -123,7 +123,7 @@ mod tests {
     use model::RegionId;
 
     #[tokio::test(start_paused = true)]
-    async fn changes_expire_by_local_age() {
+    async fn change_log_entries_expire_by_local_age() {
         let mut ages = ChangeAges::default();
         let key = (PartitionId::new(1), Origin::new(RegionId::new(1), 0), RetentionKind::Changes);
         for (elapsed_seconds, head, period_seconds, expected) in

@@ -97,10 +97,10 @@ mod tests {
     use model::{FieldId, FieldState, Record, Value};
 
     #[test]
-    fn version_valid_at_cutoff_is_retained() {
+    fn history_purge_keeps_record_version_valid_at_cutoff() {
         let state = FieldState::Register { value: Value::Int(1), stamp: Default::default() };
         let value = model::codec::encode(&Record { fields: [(FieldId::new(1), state)].into(), tombstone: None });
-        let versions = keys::versions(TenantId::new(1), TableId::new(1), "only");
+        let versions = keys::versions_prefix(TenantId::new(1), TableId::new(1), "only");
         let row = |day: u64| (keys::version(&versions, Hlc::new(day * DAY_MS, 0)), value.clone());
         let mut pass = VersionPass::default();
         let mut expired = |rows: ScannedRows, days: Option<u16>| {

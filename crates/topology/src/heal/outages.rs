@@ -66,10 +66,10 @@ pub(crate) fn plan_evacuation(facts: ClusterFacts<'_>, node: NodeId) -> Result<C
         let title = format!("{} (as a part of change {})", plan.title, running.id);
         let now_ms = facts.now_ms;
         let id = next.epoch;
-        let by = HEALING_AUTHOR.into();
+        let author = HEALING_AUTHOR.into();
         record_finished(
             next,
-            FinishedChange { id, title, author: by, started_ms: now_ms, ended_ms: now_ms, is_cancelled: false },
+            FinishedChange { id, title, author, started_ms: now_ms, ended_ms: now_ms, is_cancelled: false },
         );
     }
     Ok(plan)

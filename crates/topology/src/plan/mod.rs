@@ -24,8 +24,8 @@ pub(crate) type PlanError = String;
 pub(crate) type WaitResult<T> = Result<T, Vec<String>>;
 
 /// Succeeds if there is no reason to wait.
-pub(crate) fn wait_if_any(waiting: Vec<String>) -> WaitResult<()> {
-    if waiting.is_empty() { Ok(()) } else { Err(waiting) }
+pub(crate) fn wait_if_any(wait_reasons: Vec<String>) -> WaitResult<()> {
+    if wait_reasons.is_empty() { Ok(()) } else { Err(wait_reasons) }
 }
 
 /// The inputs of a plan or a step.
@@ -87,14 +87,14 @@ pub(crate) enum ChangeStep {
 
 impl ChangeStep {
     /// Waits if there are reasons to, and otherwise takes the step.
-    pub fn wait_or(waiting: Vec<String>, step: impl FnOnce() -> Self) -> Self {
-        if waiting.is_empty() { step() } else { Self::Wait(waiting) }
+    pub fn wait_or(wait_reasons: Vec<String>, step: impl FnOnce() -> Self) -> Self {
+        if wait_reasons.is_empty() { step() } else { Self::Wait(wait_reasons) }
     }
 
     /// Adds reasons to wait, if there are any.
     pub fn also_wait_for(self, reasons: Vec<String>) -> Self {
         match self {
-            Self::Wait(waiting) => Self::Wait([waiting, reasons].concat()),
+            Self::Wait(wait_reasons) => Self::Wait([wait_reasons, reasons].concat()),
             step => Self::wait_or(reasons, || step),
         }
     }
@@ -115,8 +115,8 @@ impl ChangeStep {
 
 /// Ends the running change of a topology that is about to be committed.
 pub(crate) fn end_change(next: &mut Topology, ended_ms: u64, is_cancelled: bool) {
-    let Some(RunningChange { id, title, author: by, started_ms: began_ms, .. }) = next.running.take() else { return };
-    record_finished(next, FinishedChange { id, title, author: by, started_ms: began_ms, ended_ms, is_cancelled });
+    let Some(RunningChange { id, title, author, started_ms, .. }) = next.running.take() else { return };
+    record_finished(next, FinishedChange { id, title, author, started_ms, ended_ms, is_cancelled });
 }
 
 /// Adds a change to the history of finished ones, and drops the oldest.

@@ -20,7 +20,7 @@ pub(crate) fn group_waits(facts: ClusterFacts<'_>, region: RegionId, group: Grou
     let Some((_, leader_state)) = facts.survey.leader(topology, region, group) else {
         return vec![format!("{name} has no leader with a majority")];
     };
-    let wanted: BTreeSet<NodeId> = topology.voters(region, group).iter().copied().collect();
+    let target_voters: BTreeSet<NodeId> = topology.voters(region, group).iter().copied().collect();
     let copying = |node: &NodeId| {
         let target = topology.node_name(*node);
         match facts.survey.0.get(node).map(|report| report.replicas.get(&group)) {
@@ -35,9 +35,9 @@ pub(crate) fn group_waits(facts: ClusterFacts<'_>, region: RegionId, group: Grou
             }
         }
     };
-    let mut waits: Vec<String> = wanted.difference(&leader_state.voters).map(copying).collect();
+    let mut waits: Vec<String> = target_voters.difference(&leader_state.voters).map(copying).collect();
     let members = topology.target_members(region, group);
-    let mut leaving = leader_state.voters.difference(&wanted).chain(leader_state.learners.difference(&members));
+    let mut leaving = leader_state.voters.difference(&target_voters).chain(leader_state.learners.difference(&members));
     if let Some(node) = leaving.next().filter(|_| waits.is_empty()) {
         waits.push(format!("{name} still has {}", topology.node_name(*node)));
     }

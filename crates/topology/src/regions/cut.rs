@@ -157,9 +157,9 @@ impl RegionCut {
     ) -> WaitResult<Self> {
         wait_if_any(roster::outdated_node_waits(facts, region))?;
         let cuts = fetch_cuts(service, facts, region, survivors).await?;
-        let wanted = tail_requests(&cuts);
+        let planned_requests = tail_requests(&cuts);
         let mut tails = Vec::new();
-        for batch in wanted.chunks(CONCURRENT_CALLS) {
+        for batch in planned_requests.chunks(CONCURRENT_CALLS) {
             let mut requests = Vec::new();
             for (holder, tail) in batch {
                 requests.push(fetch_tail(&service.node, facts.topology, *holder, *tail));
@@ -202,8 +202,9 @@ impl RegionCut {
     }
 
     pub fn losses(&self, facts: ClusterFacts<'_>, region: RegionId, fenced_ms: u64) -> RegionLosses {
-        let only_there = roster::dependent_tenants(facts.control, region).0.iter().map(|tenant| tenant.id).collect();
-        let mut losses = RegionLosses { fenced_ms, unreplicated_tenants: only_there, ..RegionLosses::default() };
+        let unreplicated_tenants =
+            roster::dependent_tenants(facts.control, region).0.iter().map(|tenant| tenant.id).collect();
+        let mut losses = RegionLosses { fenced_ms, unreplicated_tenants, ..RegionLosses::default() };
         for (tail, headers) in &self.tails {
             for summary in headers {
                 losses.last_replicated_ms = losses.last_replicated_ms.max(Some(summary.at_ms));

@@ -54,8 +54,8 @@ async fn add_recordings(node: &Node, losses: &mut LossList) {
         if !topology.is_replication_source(survivor.id) || backlog::stored_buckets(&control, survivor.id).is_empty() {
             continue;
         }
-        for (tenant, arrears) in request.send(node, topology.nodes_in(survivor.id)).await {
-            for (region, count) in arrears.absent_recordings {
+        for (tenant, repair_backlog) in request.send(node, topology.nodes_in(survivor.id)).await {
+            for (region, count) in repair_backlog.absent_recordings {
                 // Each region of the tenant counts the same recordings.
                 let highest = absent.entry((region, tenant)).or_default();
                 *highest = count.max(*highest);

@@ -37,7 +37,7 @@ pub(super) async fn next_step(
         Some(moving) => match moving.barrier {
             None => mover.await_copies(moving).await,
             Some(barrier) => {
-                mover.hand_over(moving, barrier).await.or_else(|waiting| mover.lift_barrier(barrier, waiting))
+                mover.hand_over(moving, barrier).await.or_else(|wait_reasons| mover.lift_barrier(barrier, wait_reasons))
             }
         },
         None => {
@@ -86,17 +86,17 @@ impl TenantMover<'_> {
         if let Some(step) = self.throttle_writes(moving, &reports).await {
             return Ok(step);
         }
-        let mut waiting = Vec::new();
+        let mut wait_reasons = Vec::new();
         let mut written = VersionVector::new();
         for (region, report) in &reports {
-            waiting.extend(self.incomplete_reason(*region, report));
+            wait_reasons.extend(self.incomplete_reason(*region, report));
             if old.contains(region) {
                 written.join(&report.applied);
             }
         }
-        waiting.extend(move_blocker(self.facts, self.owner, &moving.to));
-        waiting.extend(self.unfenced_erasures());
-        wait_if_any(waiting)?;
+        wait_reasons.extend(move_blocker(self.facts, self.owner, &moving.to));
+        wait_reasons.extend(self.unfenced_erasures());
+        wait_if_any(wait_reasons)?;
         self.await_changes(&moving.to, &written, None).await?;
         self.await_comparison(moving).await?;
         self.await_other_copies(&moving.to, &written).await?;
@@ -148,10 +148,10 @@ impl TenantMover<'_> {
         let leaving = difference(old, target_regions);
         let new = difference(target_regions, old);
         let staying = difference(old, &leaving);
-        let barrier_order = |leaves: bool| Some((barrier.epoch, CoordinatorStep::RaiseBarrier { is_leaving: leaves }));
+        let barrier_step = |leaves: bool| Some((barrier.epoch, CoordinatorStep::RaiseBarrier { is_leaving: leaves }));
         let (leaving_reports, staying_reports) = futures::join!(
-            self.fetch_reports(&leaving, &no_changes, barrier_order(true)),
-            self.fetch_reports(&staying, &no_changes, barrier_order(false))
+            self.fetch_reports(&leaving, &no_changes, barrier_step(true)),
+            self.fetch_reports(&staying, &no_changes, barrier_step(false))
         );
         let mut cut = VersionVector::new();
         for (region, report) in leaving_reports?.into_iter().chain(staying_reports?) {
@@ -179,15 +179,15 @@ impl TenantMover<'_> {
     }
 
     /// Lifts a barrier that has lasted too long. The move then waits as before it.
-    fn lift_barrier(&self, barrier: Barrier, waiting: Vec<String>) -> WaitResult<ChangeStep> {
+    fn lift_barrier(&self, barrier: Barrier, wait_reasons: Vec<String>) -> WaitResult<ChangeStep> {
         if self.facts.now_ms.abs_diff(barrier.at_ms) < BARRIER_MS_MAX {
-            return Err(waiting);
+            return Err(wait_reasons);
         }
         let update = self.edit_residence(|residence, epoch| {
             residence.epoch = epoch;
             residence.moving.iter_mut().for_each(|moving| moving.barrier = None);
         });
-        Ok(self.advance(update, &format!("stays in its regions for now: {}", waiting.join("; "))))
+        Ok(self.advance(update, &format!("stays in its regions for now: {}", wait_reasons.join("; "))))
     }
 
     fn commit(&self, target_regions: &[RegionId], cut: &VersionVector) -> ChangeStep {
@@ -208,14 +208,14 @@ impl TenantMover<'_> {
     async fn await_erasure(&self, leaving: &[RegionId]) -> WaitResult<ChangeStep> {
         let added = self.residence.added.iter().filter(|region| self.facts.topology.is_replication_source(**region));
         let regions: Vec<RegionId> = added.chain(leaving).copied().collect();
-        let mut waiting = self.await_backups(&regions).await.err().unwrap_or_default();
+        let mut wait_reasons = self.await_backups(&regions).await.err().unwrap_or_default();
         for (region, report) in self.fetch_reports(leaving, &VersionVector::new(), None).await? {
             if report.state != ResidenceState::Left || report.epoch < self.residence.epoch {
-                waiting.push(format!("region {} erases the tenant", self.region_name(region)));
+                wait_reasons.push(format!("region {} erases the tenant", self.region_name(region)));
             }
-            waiting.extend(recordings::erasure_waits(&self.service.node, self.facts, self.owner.id, region).await);
+            wait_reasons.extend(recordings::erasure_waits(&self.service.node, self.facts, self.owner.id, region).await);
         }
-        wait_if_any(waiting)?;
+        wait_if_any(wait_reasons)?;
         let update = self.edit_residence(|residence, _| residence.leaving.retain(|region| !leaving.contains(region)));
         Ok(self.advance(update, &format!("is erased in {}", region_names(self.facts.topology, leaving))))
     }
@@ -255,7 +255,7 @@ impl TenantMover<'_> {
         &self,
         target_regions: &[RegionId],
         changes: &VersionVector,
-        order: Option<(u64, CoordinatorStep)>,
+        step: Option<(u64, CoordinatorStep)>,
     ) -> WaitResult<Vec<(RegionId, ResidenceReport)>> {
         let topology = self.facts.topology;
         let leaving = difference(&self.owner.allowed_regions, target_regions);
@@ -267,18 +267,18 @@ impl TenantMover<'_> {
         let pulling: Vec<RegionId> = topology.cluster.regions.iter().map(|region| region.id).filter(pulls).collect();
         let others = if headers.is_empty() { Vec::new() } else { difference(&pulling, target_regions) };
         let (members, others) = futures::join!(
-            self.fetch_reports(target_regions, changes, order),
+            self.fetch_reports(target_regions, changes, step),
             self.fetch_reports(&others, &headers, None)
         );
         let members = members?;
-        let mut waiting = Vec::new();
-        for (reports, wanted) in [(&members, changes), (&others?, &headers)] {
-            let behind = reports.iter().filter(|(_, report)| !report.applied.covers(wanted));
-            waiting.extend(
+        let mut wait_reasons = Vec::new();
+        for (reports, required_changes) in [(&members, changes), (&others?, &headers)] {
+            let behind = reports.iter().filter(|(_, report)| !report.applied.covers(required_changes));
+            wait_reasons.extend(
                 behind.map(|(region, _)| format!("region {} catches up with the changes", self.region_name(*region))),
             );
         }
-        wait_if_any(waiting).map(|()| members)
+        wait_if_any(wait_reasons).map(|()| members)
     }
 
     /// Waits until the coming regions have compared their copies with one that is to be erased.
@@ -324,9 +324,9 @@ impl TenantMover<'_> {
     /// Names the erasures of records that a region has yet to carry out. A leaving region could not do that once its
     /// barrier is raised. Erasures that began after the move are not waited for, because new ones may keep coming.
     fn unfenced_erasures(&self) -> Vec<String> {
-        let began_ms = self.facts.topology.running.as_ref().map(|running| running.started_ms);
+        let started_ms = self.facts.topology.running.as_ref().map(|running| running.started_ms);
         let open = self.facts.control.erasures.iter().filter(|(_, erasure)| {
-            let is_open = erasure.ended_ms.is_none() && erasure.deleted.is_none() && Some(erasure.at_ms) <= began_ms;
+            let is_open = erasure.ended_ms.is_none() && erasure.deleted.is_none() && Some(erasure.at_ms) <= started_ms;
             erasure.tenant == self.owner.id && erasure.subject != ErasureScope::Tenant && is_open
         });
         open.map(|(id, _)| format!("erasure {id} deletes its records")).collect()
@@ -336,21 +336,21 @@ impl TenantMover<'_> {
     async fn fetch_reports(
         &self,
         regions: &[RegionId],
-        wanted: &VersionVector,
-        order: Option<(u64, CoordinatorStep)>,
+        required_changes: &VersionVector,
+        step: Option<(u64, CoordinatorStep)>,
     ) -> WaitResult<Vec<(RegionId, ResidenceReport)>> {
-        let request = InspectTenant { tenant: self.owner.id, wait_for: wanted.clone(), step: order };
+        let request = InspectTenant { tenant: self.owner.id, wait_for: required_changes.clone(), step };
         let requests: Vec<_> = regions.iter().map(|region| self.call_leader(*region, &request)).collect();
         let responses = join_all(requests).await;
         let mut reports = Vec::new();
-        let mut waiting = Vec::new();
+        let mut wait_reasons = Vec::new();
         for (region, response) in regions.iter().zip(responses) {
             match response {
                 Some(report) => reports.push((*region, report)),
-                None => waiting.push(format!("region {} does not respond", self.region_name(*region))),
+                None => wait_reasons.push(format!("region {} does not respond", self.region_name(*region))),
             }
         }
-        wait_if_any(waiting).map(|()| reports)
+        wait_if_any(wait_reasons).map(|()| reports)
     }
 
     /// Asks the leader of the tenant's group, which has just responded to the survey, so that no dead node costs time.

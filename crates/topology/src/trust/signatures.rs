@@ -48,7 +48,7 @@ pub(super) fn register(calls: &mut CallRegistry, service: &Arc<TopologyService>)
 async fn confirmed_control(node: &Node) -> ApiResult<Arc<ControlState>> {
     node.confirmed_now_ms().await.ok_or_else(starting_problem)?;
     let control = node.control();
-    if control.feature_version < since::SIGNATURES {
+    if control.feature_version < since::AUTHORITY_SIGNATURES {
         return Err(Problem::conflict(replica::control::UPGRADE_REQUIRED));
     }
     if control.topology.trust.online.is_empty() {

@@ -132,8 +132,8 @@ async fn dial(
     }
     let connection = shared.endpoint.connect_with(client, address, SERVER_NAME)?.await?;
     let identity = shared.authenticate(&connection).and_then(|identity| {
-        let found = identity.node;
-        if found == to { Ok(identity) } else { Err(IdentityError::WrongNode { expected: to, found }) }
+        let actual = identity.node;
+        if actual == to { Ok(identity) } else { Err(IdentityError::WrongNode { expected: to, found: actual }) }
     });
     let identity = identity.inspect_err(|error| refuse(&connection, &error.to_string()))?;
     let welcome =
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dual_stack_name_prefers_ipv4() {
+    fn dialling_dual_stack_host_prefers_ipv4() {
         let socket = |text: &str| text.parse::<SocketAddr>().unwrap();
         let v6 = socket("[::1]:7400");
         let v4 = socket("127.0.0.1:7400");

@@ -95,7 +95,7 @@ mod tests {
     use std::sync::mpsc;
 
     #[tokio::test]
-    async fn slow_or_failed_lookup_returns_cached_address() {
+    async fn slow_or_failed_dns_lookup_returns_cached_address() {
         let (sender, receiver) = mpsc::channel();
         let receiver = Mutex::new(receiver);
         let resolver: Resolver = Arc::new(move |_| receiver.lock().unwrap().recv().unwrap_or(Ok(Vec::new())));

@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backoff_is_bounded_and_jittered() {
+    fn redial_backoff_is_bounded_and_jittered() {
         assert_eq!(backoff(0, 0), BACKOFF_MIN);
         assert_eq!(backoff(0, 25), BACKOFF_MIN / 2);
         assert_eq!(backoff(3, 0), BACKOFF_MIN * 8);

@@ -57,7 +57,7 @@ async fn connect(mesh: &Mesh, node_1: &QuicLink, issued: &IssuedCertificate) -> 
 }
 
 #[tokio::test]
-async fn only_online_authority_requires_pinned_key() {
+async fn only_certificates_from_online_authority_need_pinned_key() {
     let mesh = Mesh::new();
     let online = new_online_authority();
     let node_1 = mesh.server(1, &[]);
@@ -119,7 +119,7 @@ async fn revocation_closes_connection_and_rejects_node() {
 }
 
 #[tokio::test]
-async fn dropped_authority_blocks_only_new_connections() {
+async fn removing_certificate_authority_blocks_only_new_connections() {
     let mesh = Mesh::new();
     let old = new_online_authority();
     let new = new_online_authority();
@@ -174,7 +174,7 @@ fn handshake(token: &JoinCredentials, server: &IssuedCertificate) -> Result<(), 
 }
 
 #[test]
-fn token_pins_server_and_rejects_truncation() {
+fn join_token_pins_server_key_and_truncated_token_is_rejected() {
     let authority = new_online_authority();
     let [server, other] =
         [(); 2].map(|()| authority.issue_api_server(&[], &[], NOW_MS, &RandomEntropy).expect("issues"));
@@ -193,7 +193,7 @@ fn token_pins_server_and_rejects_truncation() {
 }
 
 #[tokio::test]
-async fn only_removed_node_learns_of_removal() {
+async fn refusal_reports_removal_only_to_removed_node() {
     let mesh = Mesh::new();
     let mut options = mesh.options(mesh.issue(1), &[]);
     options.is_allowed = Arc::new(|_: &transport::Peer| false);

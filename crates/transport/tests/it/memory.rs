@@ -31,20 +31,20 @@ fn conditions(
 }
 
 #[tokio::test(start_paused = true)]
-async fn perfect_network_passes_conformance_suite() {
+async fn faultless_memory_network_passes_link_conformance_suite() {
     let network = MemoryNetwork::new(1);
     run_suite(network.join(peer(1)), network.join(peer(2)), Arc::default()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_network_passes_conformance_suite() {
+async fn slow_memory_network_passes_link_conformance_suite() {
     let network = MemoryNetwork::new(1);
     network.set_conditions(conditions(5, 10, 0));
     run_suite(network.join(peer(1)), network.join(peer(2)), Arc::default()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn call_latency_is_sum_of_both_delays() {
+async fn simulated_call_latency_is_sum_of_both_directions() {
     let (network, a, _b) = two_nodes(1);
     network.set_conditions(|from: NodeId, _: NodeId| PathQuality {
         delay: Duration::from_millis(if from == NODE_1 { 40 } else { 25 }),
@@ -56,7 +56,7 @@ async fn call_latency_is_sum_of_both_delays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_way_cut_times_out_then_unreachable() {
+async fn one_way_network_cut_causes_timeout_then_unreachable_error() {
     for (from, to) in [(NODE_1, NODE_2), (NODE_2, NODE_1)] {
         let (network, a, _b) = two_nodes(1);
         network.cut(from, to);
@@ -79,7 +79,7 @@ async fn lost_call_fails_when_connection_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stream_survives_short_cut_but_not_long() {
+async fn stream_survives_only_short_network_outage() {
     let (network, a, _b) = two_nodes(1);
     let mut stream = a.open_stream(NODE_2, Service::Pull).await.expect("opens");
     stream.send(body(1)).await.expect("sends");
@@ -121,7 +121,7 @@ async fn restarted_node_receives_no_old_messages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn close_notifies_peer_immediately() {
+async fn closing_link_notifies_peer_immediately() {
     let (_network, a, b) = two_nodes(1);
     let mut stream = a.open_stream(NODE_2, Service::Pull).await.expect("opens");
     stream.send(body(1)).await.expect("sends");
@@ -155,7 +155,7 @@ async fn record_history(seed: u64) -> Vec<(usize, bool, Duration)> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn seed_determines_loss_and_order() {
+async fn memory_network_seed_determines_message_loss_and_order() {
     let first = record_history(7).await;
     assert_eq!(first, record_history(7).await);
     assert_ne!(first, record_history(8).await);

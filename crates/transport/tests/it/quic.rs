@@ -35,7 +35,7 @@ async fn quic_passes_conformance_suite_on_one_connection() {
 }
 
 #[tokio::test]
-async fn small_call_takes_one_packet_each_way() {
+async fn small_quic_call_takes_one_packet_each_way() {
     const CALLS: u64 = 400;
     let mesh = Mesh::new();
     let b = mesh.server(2, &[]);
@@ -50,7 +50,7 @@ async fn small_call_takes_one_packet_each_way() {
 }
 
 #[tokio::test]
-async fn simultaneous_dials_both_succeed() {
+async fn nodes_dialling_each_other_simultaneously_both_connect() {
     let mesh = Mesh::new();
     for _ in 0..10 {
         let a = mesh.server(1, &[]);
@@ -130,7 +130,7 @@ async fn restarted_peer_reconnects_before_idle_timeout() {
 }
 
 #[tokio::test]
-async fn certificate_reloads_without_restart() {
+async fn link_certificate_can_be_replaced_without_restart() {
     let mesh = Mesh::new();
     let b = mesh.server(2, &[]);
     let a = mesh.node(1, &[(2, address(&b))]);
@@ -153,7 +153,7 @@ async fn certificate_reloads_without_restart() {
 }
 
 #[tokio::test]
-async fn blocked_service_does_not_starve_others() {
+async fn overloaded_link_service_does_not_block_other_services() {
     let mesh = Mesh::new();
     let b = mesh.server(2, &[]);
     let a = mesh.node(1, &[(2, address(&b))]);

@@ -61,7 +61,7 @@ fn forge_certificate(authority: Option<&CertificateAuthority>, name: &str) -> Is
 }
 
 #[tokio::test]
-async fn wrong_region_is_refused() {
+async fn peer_certificate_with_wrong_region_is_refused() {
     let mesh = Mesh::new();
     let stranger = issue_modified(&mesh, |identity| identity.region = RegionId::new(1));
     let reason = "no such node in this cluster: n2 in r1, zone 'protected'";
@@ -69,7 +69,7 @@ async fn wrong_region_is_refused() {
 }
 
 #[tokio::test]
-async fn handler_is_notified_of_unknown_peer() {
+async fn link_handler_is_notified_of_unknown_peer() {
     let mesh = Mesh::new();
     let good = mesh.node(1, &[]);
     let echo = Arc::new(EchoHandler::default());
@@ -83,14 +83,14 @@ async fn handler_is_notified_of_unknown_peer() {
 }
 
 #[tokio::test]
-async fn wrong_zone_is_refused() {
+async fn peer_certificate_with_wrong_zone_is_refused() {
     let mesh = Mesh::new();
     let stranger = issue_modified(&mesh, |identity| identity.zone = "edge".into());
     assert_refused_both_ways(&mesh, stranger, "zone 'edge'", "refused by the other side: no such node").await;
 }
 
 #[tokio::test]
-async fn wrong_environment_is_refused() {
+async fn peer_certificate_with_wrong_environment_is_refused() {
     let mesh = Mesh::new();
     let stranger = issue_modified(&mesh, |identity| identity.environment = Environment::Production);
     let reason = "certificate of another environment: 'production'";
@@ -99,7 +99,7 @@ async fn wrong_environment_is_refused() {
 }
 
 #[tokio::test]
-async fn wrong_cluster_under_same_authority_is_refused() {
+async fn peer_of_other_cluster_is_refused_despite_same_authority() {
     let mesh = Mesh::new();
     let name = identity(2).to_string().replace("mesh", "other");
     let reason = "certificate of another cluster: 'other'";
@@ -114,7 +114,7 @@ async fn wrong_cluster_under_same_authority_is_refused() {
 
 // Invariant (encryption): A certificate of another CA is refused.
 #[tokio::test]
-async fn unknown_authority_is_refused() {
+async fn peer_certificate_from_unknown_authority_is_refused() {
     let mesh = Mesh::new();
     assert_refused_both_ways(&mesh, Mesh::new().issue(2), "invalid peer certificate", "aborted by peer").await;
 }
@@ -140,7 +140,7 @@ async fn certificate_outside_validity_period_is_refused() {
 }
 
 #[tokio::test]
-async fn wrong_node_at_address_is_refused() {
+async fn dialling_refuses_unexpected_node_at_peer_address() {
     let mesh = Mesh::new();
     let node_3 = mesh.server(3, &[]);
     let node_1 = mesh.node(1, &[(2, address(&node_3))]);
@@ -151,7 +151,7 @@ async fn wrong_node_at_address_is_refused() {
 }
 
 #[test]
-fn bind_rejects_api_certificate_and_invalid_roots() {
+fn quic_link_rejects_api_certificate_and_invalid_roots() {
     let mesh = Mesh::new();
     let issued = mesh.authority.issue_api_server(&[], &[], NOW_MS, &RandomEntropy).expect("issues");
     assert!(matches!(QuicLink::bind(mesh.options(issued, &[])), Err(QuicError::Identity(_))));

@@ -3,7 +3,7 @@
 use crate::mesh::Mesh;
 
 #[tokio::test]
-async fn self_test_passes_without_counting_refusals() {
+async fn tls_self_test_succeeds_without_counting_refusals() {
     let mesh = Mesh::new();
     let link = mesh.server(1, &[]);
     assert_eq!(link.test_untrusted_peers(mesh.authority.certificate_pem(), mesh.clock.clone()).await, Ok(Vec::new()));
@@ -11,7 +11,7 @@ async fn self_test_passes_without_counting_refusals() {
 }
 
 #[tokio::test]
-async fn self_test_with_wrong_roots_is_inconclusive() {
+async fn tls_self_test_with_wrong_roots_is_inconclusive() {
     let mesh = Mesh::new();
     let other = Mesh::new();
     let link = mesh.server(1, &[]);

@@ -96,7 +96,7 @@ async fn send_raw(connection: &Connection, bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[tokio::test]
-async fn malformed_stream_is_closed_and_counted() {
+async fn malformed_quic_stream_is_closed_and_counted() {
     let mesh = Mesh::new();
     let server = mesh.server(1, &[]);
     let connection = connect(address(&server), Some(mesh.issue(2)), "holdfast/1").await.expect("connects");
@@ -146,7 +146,7 @@ async fn malformed_stream_is_closed_and_counted() {
 }
 
 #[tokio::test]
-async fn bad_hello_is_refused() {
+async fn connection_with_invalid_hello_message_is_refused() {
     let mesh = Mesh::new();
     let server = mesh.server(1, &[]);
     let future_version = frame(&[b"holdfast".as_slice(), &[2], &[0; 16]].concat());
@@ -169,7 +169,7 @@ async fn bad_hello_is_refused() {
 }
 
 #[tokio::test]
-async fn missing_certificate_or_wrong_alpn_is_refused() {
+async fn connection_without_certificate_or_with_wrong_alpn_is_refused() {
     let mesh = Mesh::new();
     let server = mesh.server(1, &[]);
     // A TLS 1.3 client considers itself connected until its first stream fails.
@@ -224,7 +224,7 @@ fn success_response(response: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn legacy_hello_requires_feature_version_4() {
+async fn peer_with_legacy_handshake_needs_feature_version_4() {
     let mesh = Mesh::new();
     let raft = [&[1, Service::Raft as u8], frame(b"vote").as_slice()].concat();
     let too_old =
@@ -249,7 +249,7 @@ async fn legacy_hello_requires_feature_version_4() {
 }
 
 #[tokio::test]
-async fn only_adjacent_feature_versions_connect() {
+async fn only_nodes_with_adjacent_feature_versions_connect() {
     let mesh = Mesh::new();
     for (feature_version, reason) in [
         (3, Some("node2 has feature version 3, too old for the 5 of node1")),

@@ -107,8 +107,9 @@ impl RustDriver {
             "upsert" => table.update(text(1), visit.or_create().only_if(text(2))).await.map(|_| Value::Null),
             "insert" => table.get(&table.insert(&command[1]).await?).await.map(fields),
             "lookup" => {
-                let wanted: Vec<&str> = command[1].as_array().unwrap().iter().filter_map(Value::as_str).collect();
-                table.lookup(&wanted).await.map(keys)
+                let requested_keys: Vec<&str> =
+                    command[1].as_array().unwrap().iter().filter_map(Value::as_str).collect();
+                table.lookup(&requested_keys).await.map(keys)
             }
             "find" => table.find(text(1)).collect().await.map(keys),
             "export" => table.export(text(1)).collect().await.map(keys),

@@ -14,7 +14,7 @@ const WRITERS: usize = 32;
 const VALUE_BYTES: usize = 50_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partition_moves_under_write_flood_without_failures() {
+async fn partition_move_under_heavy_writes_fails_no_request() {
     let fixture =
         Fixture::new(TestCluster::start_with(&["--regions", "eu", "--nodes", "1", "--groups", "3"]).await, &["eu"])
             .await;
@@ -57,7 +57,7 @@ async fn partition_moves_under_write_flood_without_failures() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partition_copy_survives_election() {
+async fn partition_move_continues_copying_after_leader_election() {
     const NODES: [&str; 3] = ["eu-1", "eu-2", "eu-3"];
     const COPYING: &str = "copying a partition";
     let fixture =

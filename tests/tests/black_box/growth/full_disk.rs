@@ -31,7 +31,7 @@ impl Drop for TmpfsDisk {
 }
 
 #[tokio::test]
-async fn recordings_leave_full_disk_and_return() {
+async fn recordings_move_off_full_disk_and_return_after_rebalance() {
     let mut fixture = Fixture::new(TestCluster::start("eu", "4").await, &["eu"]).await;
     fixture.cluster.stop("eu-2").await;
     let disk = TmpfsDisk::mount(fixture.cluster.path("nodes/eu-2/data"));
@@ -67,7 +67,7 @@ async fn recordings_leave_full_disk_and_return() {
 }
 
 #[tokio::test]
-async fn status_reports_copies_missing_on_full_node() {
+async fn status_reports_recording_copies_missing_due_to_full_disk() {
     let fill_disk = |cluster: &TestCluster| {
         replace_in_file(&cluster.config_path("eu-2"), RESERVE_SETTING, &format!("reserve_mib = {}", u32::MAX))
     };

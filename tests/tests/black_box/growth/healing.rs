@@ -20,7 +20,7 @@ const RECORDINGS: usize = 24;
 const TENANTS: usize = 12;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn healing_replaces_dead_node_and_uses_new_ones() {
+async fn automatic_healing_replaces_dead_node_and_rebalances_onto_new_nodes() {
     let _exclusive = super::LARGE_CLUSTER.lock().await;
     let cluster = TestCluster::start_configured(&["--regions", "eu", "--nodes", "5"], super::configure_nodes).await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
@@ -70,7 +70,7 @@ async fn healing_replaces_dead_node_and_uses_new_ones() {
 }
 
 #[tokio::test]
-async fn backup_covers_group_whose_leader_lacks_destination() {
+async fn backup_includes_group_whose_leader_has_no_backup_destination() {
     let _exclusive = super::LARGE_CLUSTER.lock().await;
     let configure = |cluster: &TestCluster| {
         let section = format!("[backup]\nto = {:?}\nrecipients = [{RECIPIENT:?}]\n", cluster.path("backups"));

@@ -11,7 +11,7 @@ const RECORDINGS: usize = 12;
 /// Waits for the default [`DEAD_AFTER`], because setting a shorter time would adopt the cluster.
 #[tokio::test]
 #[ignore = "slow"]
-async fn unadopted_cluster_is_adopted_and_healed() {
+async fn dead_node_triggers_automatic_adoption_and_healing_of_cluster() {
     let mut fixture = Fixture::new(TestCluster::start("eu", "4").await, &["eu"]).await;
     for number in 0..RECORDINGS {
         fixture.write_sample("eu-1", &number.to_string()).await;
@@ -41,7 +41,7 @@ async fn unadopted_cluster_is_adopted_and_healed() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn status_tracks_node_that_fails_twice() {
+async fn cluster_status_reports_node_that_fails_twice() {
     let mut fixture = Fixture::new(start_with_backups("eu", "4").await, &["eu"]).await;
     expect_success(&fixture.run("cluster healing on --dead-after 10s --yes"));
     let wait_for_status = async |fixture: &Fixture, text: &str, expected: bool| {

@@ -24,7 +24,7 @@ fn unsupported_parts(line: &str) -> Vec<String> {
 }
 
 #[test]
-fn released_commands_and_flags_are_accepted() {
+fn cli_accepts_commands_and_flags_of_earlier_releases() {
     let commands = ["45b0837b", "a3cf2b85"].map(|release| read_release_file(release, "commands.txt"));
     assert_eq!(commands.each_ref().map(|commands| commands.lines().count()), [293, 312]);
     // Most lines are the same in both.
@@ -33,7 +33,7 @@ fn released_commands_and_flags_are_accepted() {
 }
 
 #[test]
-fn removed_command_or_flag_is_detected() {
+fn cli_compatibility_check_detects_removed_command_or_flag() {
     assert_eq!(unsupported_parts("cluster shrink --api"), ["cluster shrink"]);
     assert_eq!(unsupported_parts("cluster nodes --api --colour --json"), ["cluster nodes --colour"]);
 }

@@ -260,10 +260,10 @@ fn merkle_root(leaves: &[[u8; 32]]) -> [u8; 32] {
     if let [leaf] = leaves {
         return *leaf;
     }
-    let (remaining, right) = leaves.split_at(leaves.len().next_power_of_two() / 2);
+    let (left, right) = leaves.split_at(leaves.len().next_power_of_two() / 2);
     Sha256::new()
         .chain_update([1_u8])
-        .chain_update(merkle_root(remaining))
+        .chain_update(merkle_root(left))
         .chain_update(merkle_root(right))
         .finalize()
         .into()
@@ -289,7 +289,7 @@ fn is_superset(actual: &Value, expected: &Value, may_grow: bool) -> bool {
 }
 
 #[test]
-fn superset_check_detects_missing_data() {
+fn stored_response_comparison_detects_missing_data() {
     let expected = json!({"records": [{"key": "a", "fields": {"n": 1}}, {"key": "b"}]});
     let [a, b] = [expected["records"][0].clone(), expected["records"][1].clone()];
     assert!(is_superset(&json!({"records": [a, {"key": "b", "new": 1}], "more": 1}), &expected, false));

@@ -64,7 +64,7 @@ impl Transcript {
 
 // Invariant (upgrades): The commands of the releases' READMEs work.
 #[test]
-fn first_release_readme_works() {
+fn readme_commands_of_first_release_still_work() {
     let attempt = |_| {
         let mut commands = read_release_file("259cb90", "readme.sh");
         let mut edits = String::new();
@@ -86,7 +86,7 @@ fn first_release_readme_works() {
 }
 
 #[test]
-fn second_release_readme_works() {
+fn readme_commands_of_second_release_still_work() {
     let commands =
         insert_before(&read_release_file("27d2cf5c", "readme.sh"), r#"shows '"ready":true' ask $TABLE"#, "ask -G");
     let commands = insert_before(&commands, "shows 'Brute force' holdfast alerts list", "holdfast alerts list");
@@ -104,17 +104,17 @@ fn page_code_blocks(page: &str, language: &str) -> Vec<String> {
 }
 
 #[test]
-fn third_release_readme_works() {
+fn readme_commands_of_third_release_still_work() {
     check_readme_examples(&read_release_file("45b0837b", "readme.sh"), "");
 }
 
 #[test]
-fn fourth_release_readme_works() {
+fn readme_commands_of_fourth_release_still_work() {
     check_readme_examples(&read_release_file("a3cf2b85", "readme.sh"), "HOLDFAST_TOKEN=$HOLDFAST_SOC_TOKEN ");
 }
 
 #[test]
-fn current_readme_works() {
+fn commands_in_current_readme_work() {
     check_readme_examples(&page_code_blocks("README.md", "sh").concat(), "HOLDFAST_TOKEN=$HOLDFAST_SOC_TOKEN ");
 }
 
@@ -130,7 +130,7 @@ fn check_readme_examples(commands: &str, as_analyst: &str) {
 }
 
 #[test]
-fn install_page_works() {
+fn commands_in_installation_guide_work() {
     let page = "docs/operate/install.md";
     // Blocks for systemd need a machine of their own. `./dev package` tries that way.
     let mut commands = page_code_blocks(page, "sh");

@@ -24,10 +24,10 @@ pub async fn run(
 ) -> Result<()> {
     let path = format!("{}/recording/listens", bucket.path());
     let path = |id| with_query(&path, [("name", Some(name.to_owned())), ("version", id)]);
-    let first: ListenList = client.get(&path(version)).await?.read()?;
+    let first: ListenList = client.get(&path(version)).await?.parse()?;
     let mut versions = vec![first.clone()];
     for id in first.versions.into_iter().filter(|id| *id != first.id) {
-        versions.push(client.get(&path(Some(id))).await?.read()?);
+        versions.push(client.get(&path(Some(id))).await?.parse()?);
     }
     remote.print(&Response(json!({"versions": versions})), describe)
 }

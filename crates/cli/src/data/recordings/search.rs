@@ -24,8 +24,9 @@ pub struct RecordingSearch {
 
 impl RecordingSearch {
     fn matches(&self, recording: &RecordingView) -> bool {
-        let is_wanted = |subject: &str| self.subjects.iter().any(|candidate| candidate == subject.trim());
-        let has_subject = recording.metadata.get("subject").is_some_and(|subjects| subjects.split(',').any(is_wanted));
+        let is_requested = |subject: &str| self.subjects.iter().any(|candidate| candidate == subject.trim());
+        let has_subject =
+            recording.metadata.get("subject").is_some_and(|subjects| subjects.split(',').any(is_requested));
         (self.subjects.is_empty() || has_subject)
             && self.id.as_ref().is_none_or(|id| id.eq_ignore_ascii_case(&recording.id))
     }
@@ -61,7 +62,7 @@ pub struct ErasurePreview {
     /// The versions, each with the name of its bucket.
     pub versions: Vec<(String, RecordingView)>,
     /// The number of buckets that were searched to their ends.
-    pub searched: usize,
+    pub searched_buckets: usize,
     /// A sentence for each of the other buckets.
     pub gaps: Vec<String>,
 }
@@ -84,7 +85,7 @@ pub async fn preview(client: &Client, tenant: &str, subjects: &[String]) -> Resu
         preview.versions.extend(matches.into_iter().map(|recording| (bucket.name.clone(), recording)));
         let gap = match result {
             Ok(Ok(false)) => {
-                preview.searched += 1;
+                preview.searched_buckets += 1;
                 continue;
             }
             Ok(Ok(true)) => format!("more than {PREVIEW_VERSIONS_MAX} versions match"),

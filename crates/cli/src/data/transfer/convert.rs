@@ -48,9 +48,9 @@ pub(super) enum Cell {
 /// The format of a column, as set by the options or inferred from its cells.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ColumnFormat {
-    pub(super) mark: Option<DecimalMark>,
+    pub(super) decimal_mark: Option<DecimalMark>,
     /// The order of dates with slashes or hyphens.
-    pub(super) order: Option<DateOrder>,
+    pub(super) date_order: Option<DateOrder>,
     /// The order of dates with dots.
     pub(super) dotted_order: DateOrder,
     pub(super) time_units: TimeUnitEvidence,
@@ -161,7 +161,7 @@ impl ParseOptions {
                 return Ok((!format.has_needless_quotes).then(|| text.into()));
             }
             (Cell::Number(text), _) => {
-                self.parse_text(kind, &text, ColumnFormat { mark: Some(DecimalMark::Point), ..format })?
+                self.parse_text(kind, &text, ColumnFormat { decimal_mark: Some(DecimalMark::Point), ..format })?
             }
             (cell, _) => match cell.text() {
                 None | Some("") => return Ok(None),
@@ -209,11 +209,11 @@ impl ParseOptions {
             FieldKind::Bool if is_among(FALSE_WORDS) => false.into(),
             FieldKind::Bool => return Err(format!("'{text}' is neither true nor false")),
             FieldKind::Float => {
-                let plain = plain_number(text, format.mark)?;
+                let plain = plain_number(text, format.decimal_mark)?;
                 check_float(&plain).map_err(|error| error.to_string())?;
                 parse_finite(&plain).ok_or_else(|| format!("'{text}' is not a number"))?.into()
             }
-            FieldKind::Int | FieldKind::Decimal => plain_number(text, format.mark)?.into(),
+            FieldKind::Int | FieldKind::Decimal => plain_number(text, format.decimal_mark)?.into(),
             FieldKind::Date => strip_midnight(&self.normalise_timestamp(text, format)?).into(),
             FieldKind::Time => {
                 times::to_utc(&self.normalise_timestamp(text, format)?, self.zone.as_ref(), self.repeated_times)?.into()
@@ -227,7 +227,7 @@ impl ParseOptions {
     fn normalise_timestamp(&self, text: &str, format: ColumnFormat) -> Result<String, String> {
         match times::from_number(text, self.times, format.time_units)? {
             Some(timestamp) => Ok(timestamp),
-            None => to_iso(text, format.order, format.dotted_order, self.years_from),
+            None => to_iso(text, format.date_order, format.dotted_order, self.years_from),
         }
     }
 }
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn common_cell_spellings_parse() {
+    fn import_parses_common_cell_formats_for_each_field_kind() {
         let valid = [
             (FieldKind::Bool, " Yes", json!(true)),
             (FieldKind::Bool, "0", json!(false)),
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn local_time_requires_zone_option() {
+    fn importing_local_time_requires_zone_option() {
         let text = "2026-07-18 01:00:00";
         assert!(parse(&ParseOptions::default(), FieldKind::Time, text).unwrap_err().contains("--zone"));
         let options = ParseOptions { zone: Some(TimeZone::get("Europe/Zurich").unwrap()), ..ParseOptions::default() };

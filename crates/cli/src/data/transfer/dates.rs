@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn local_date_formats_convert_to_iso() {
+    fn localised_dates_are_converted_to_iso() {
         let [day, month] = [Some(DateOrder::DayFirst), Some(DateOrder::MonthFirst)];
         for (text, order, expected) in [
             ("18.12.2026", None, "2026-12-18"),

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn duplicates_map_to_first_line() {
+    fn duplicate_finder_maps_repeated_keys_to_first_line() {
         let mut keys = DuplicateFinder::new().unwrap();
         for line in 1..=10_000 {
             keys.add(&format!("key-{}", line % 9_998), line).unwrap();

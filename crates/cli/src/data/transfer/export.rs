@@ -148,7 +148,7 @@ impl ExportRecordsArgs {
         client
             .send(Method::GET, &path, |request: Request| request.header("holdfast-recipient", recipient))
             .await?
-            .read()
+            .parse()
     }
 }
 

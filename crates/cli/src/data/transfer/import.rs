@@ -105,15 +105,15 @@ impl ImportRecordsArgs {
         let spooled = if file.is_file() && !is_standard_input(file) { None } else { Some(spool(file)?) };
         let input = spooled.as_ref().map_or(file, |spooled| spooled.path());
         let key = [std::slice::from_ref(&self.key), &self.columns].concat().join(",");
-        let subject = ImportIdentity::new(input, self.table.to_string(), &key, self.mode())?;
+        let identity = ImportIdentity::new(input, self.table.to_string(), &key, self.mode())?;
         let mut progress_file = (spooled.is_none() && !self.dry_run).then(|| ProgressFile::beside(file));
         let resumed = match &progress_file {
-            Some(progress_file) if self.resume => progress_file.load(&subject)?,
+            Some(progress_file) if self.resume => progress_file.load(&identity)?,
             _ => None,
         };
         // Saved progress has counted the earlier refused rows. Without it, those before `--from-line` are reported too.
         let report_from = resumed.as_ref().map_or(0, |progress| progress.next_line);
-        let mut progress = resumed.unwrap_or_else(|| ImportProgress::new(subject, self.from_line));
+        let mut progress = resumed.unwrap_or_else(|| ImportProgress::new(identity, self.from_line));
         let reader = self.open_reader(input, &table.fields).with_context(|| file.display().to_string())?;
         let unique = table.indexes.iter().filter(|index| index.unique && self.dry_run).collect();
         let check_bar = progress_bar("checking", std::fs::metadata(input)?.len())?;
@@ -164,13 +164,13 @@ impl ImportRecordsArgs {
         progress_file.iter().for_each(ProgressFile::remove);
         if as_json {
             let ImportProgress { written, refused, counts, shown, .. } = &progress;
-            let counts = sender.compares.get().then_some(counts);
+            let counts = sender.is_comparing.get().then_some(counts);
             let dry_run = self.dry_run;
             let reasons = shown;
             let report = json!({"dry_run": dry_run, "written": written, "counts": counts, "refused": refused, "reasons": reasons});
             println!("{report:#}");
         } else {
-            self.print_counts(&progress, sender.compares.get());
+            self.print_counts(&progress, sender.is_comparing.get());
             print_refused(&progress);
         }
         self.warn_of_loss(&progress, &scan);

@@ -32,11 +32,11 @@ const UNKNOWN_FORMAT: &str = "the number is shown otherwise than it is stored: f
 /// A row of a file, whose cells are not parsed yet.
 #[derive(Default)]
 pub(super) struct RawRow {
-    pub(super) number: u64,
+    pub(super) line_number: u64,
     pub(super) key: Cell,
     /// The cells, each with the position of its field in the table.
     pub(super) cells: Vec<(usize, Cell)>,
-    pub(super) refused: Vec<Refusal>,
+    pub(super) refusals: Vec<Refusal>,
     /// The number of empty cells beyond the header; `None` if the row ends early, or its format is not CSV.
     pub(super) extra_cells: Option<usize>,
     pub(super) shape: RowShape,
@@ -90,7 +90,7 @@ enum ColumnRole {
 
 impl RawRow {
     pub(super) fn refuse(&mut self, column: &str, reason: impl Into<String>) {
-        self.refused.push(Refusal { line: self.number, column: column.to_owned(), reason: reason.into() });
+        self.refusals.push(Refusal { line: self.line_number, column: column.to_owned(), reason: reason.into() });
     }
 
     /// Whether a cell has quotes that it does not need.
@@ -148,7 +148,10 @@ impl<'a> ColumnLayout<'a> {
                 let mut rows = rows.map(skip_header).filter_map(Result::transpose).peekable();
                 let rows = std::iter::from_fn(move || {
                     let row = rows.next()?;
-                    Some(row.map(|row| RawRow { is_last: rows.peek().is_none(), ..self.workbook_line(row, &columns) }))
+                    Some(row.map(|row| RawRow {
+                        is_last: rows.peek().is_none(),
+                        ..self.raw_row_from_workbook(row, &columns)
+                    }))
                 });
                 Ok(RawRows {
                     style: SourceStyle::Workbook,
@@ -168,8 +171,9 @@ impl<'a> ColumnLayout<'a> {
         };
         match opened {
             Ok(sheets::ImportFile::Json(objects)) => {
-                let rows = objects
-                    .map(move |object| anyhow::Ok(object.map(|(position, text)| self.json_line(position, &text))?));
+                let rows = objects.map(move |object| {
+                    anyhow::Ok(object.map(|(position, text)| self.raw_row_from_json(position, &text))?)
+                });
                 Ok(RawRows {
                     style: SourceStyle::Typed,
                     skipped_columns: Vec::new(),
@@ -187,7 +191,7 @@ impl<'a> ColumnLayout<'a> {
                 let nulls: Vec<bool> = sheet.column_names().iter().enumerate().map(has_nulls).collect();
                 let sheet = if self.legacy_export.is_some() { sheet.verbatim() } else { sheet };
                 let field_columns = field_indexes(&columns);
-                let rows = sheet.map(move |row| anyhow::Ok(self.csv_line(row?, &columns, &nulls)));
+                let rows = sheet.map(move |row| anyhow::Ok(self.raw_row_from_csv(row?, &columns, &nulls)));
                 Ok(RawRows { style, skipped_columns, columns: field_columns, rows: Box::new(rows) })
             }
             Err(OpenError::NoHeader(names)) => Err(self.missing_key_error(&names)),
@@ -209,7 +213,7 @@ impl<'a> ColumnLayout<'a> {
         let rows = table.rows(&selected, |index| self.kind(columns[index]) != FieldKind::Bytes)?.map(move |row| {
             let row = row?;
             bar.set_position(row.number);
-            let mut line = RawRow { number: row.number, is_complete: true, ..RawRow::default() };
+            let mut line = RawRow { line_number: row.number, is_complete: true, ..RawRow::default() };
             for (position, (index, text)) in selected.iter().zip(row.cells).enumerate() {
                 let column = columns[*index];
                 let kind = self.kind(columns[*index]);
@@ -302,8 +306,8 @@ impl<'a> ColumnLayout<'a> {
     }
 
     /// `nulls` says of each column whether its empty cells are nulls.
-    fn csv_line(self, row: sheets::CsvRow, columns: &[ColumnRole], nulls: &[bool]) -> RawRow {
-        let mut line = RawRow { number: row.line, is_last: row.is_last, ..RawRow::default() };
+    fn raw_row_from_csv(self, row: sheets::CsvRow, columns: &[ColumnRole], nulls: &[bool]) -> RawRow {
+        let mut line = RawRow { line_number: row.line, is_last: row.is_last, ..RawRow::default() };
         if row.has_unclosed_quote {
             let reason = format!(
                 "a quote is not closed at the end of its cell, so nothing up to line {} is read: close it, and double \
@@ -342,14 +346,14 @@ impl<'a> ColumnLayout<'a> {
             }
         }
         RawRow {
-            extra_cells: extra_cells.filter(|_| line.refused.is_empty()),
+            extra_cells: extra_cells.filter(|_| line.refusals.is_empty()),
             is_complete: extra_cells.is_some(),
             ..line
         }
     }
 
-    fn workbook_line(self, row: workbook::WorkbookRow, columns: &[ColumnRole]) -> RawRow {
-        let mut line = RawRow { number: row.line, ..RawRow::default() };
+    fn raw_row_from_workbook(self, row: workbook::WorkbookRow, columns: &[ColumnRole]) -> RawRow {
+        let mut line = RawRow { line_number: row.line, ..RawRow::default() };
         for (index, cell) in row.cells {
             let column = columns.get(index).copied().unwrap_or(ColumnRole::Unnamed);
             let kind = self.kind(column);
@@ -379,8 +383,8 @@ impl<'a> ColumnLayout<'a> {
         line
     }
 
-    fn json_line(self, number: u64, text: &str) -> RawRow {
-        let mut line = RawRow { number, ..RawRow::default() };
+    fn raw_row_from_json(self, number: u64, text: &str) -> RawRow {
+        let mut line = RawRow { line_number: number, ..RawRow::default() };
         let mut parser = serde_json::Deserializer::from_str(text);
         let members = (&mut parser).deserialize_map(MembersVisitor).and_then(|members| parser.end().map(|()| members));
         let members = members.unwrap_or_else(|error| {

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn local_number_formats_are_normalised() {
+    fn localised_numbers_are_normalised_to_decimal_point() {
         for (text, expected) in [
             ("1234.5", "1234.5"),
             ("12,50", "12.50"),

@@ -51,7 +51,7 @@ pub(super) fn describe(reader: &RowReader<'_>) -> Result<String> {
 }
 
 fn describe_format(kind: FieldKind, format: ColumnFormat) -> &'static str {
-    match (kind, format.mark, format.order) {
+    match (kind, format.decimal_mark, format.date_order) {
         (FieldKind::Int | FieldKind::Float | FieldKind::Decimal, mark, _) => match mark {
             Some(DecimalMark::Comma) => "a comma is before fractions, as in 1.234,5",
             Some(DecimalMark::Point) => "a point is before fractions, as in 1,234.5",

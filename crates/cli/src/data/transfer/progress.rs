@@ -119,7 +119,7 @@ impl ProgressFile {
     }
 
     /// Returns the progress of an earlier import of the same file; `None` if there is none.
-    pub(super) fn load(&self, subject: &ImportIdentity) -> Result<Option<ImportProgress>> {
+    pub(super) fn load(&self, identity: &ImportIdentity) -> Result<Option<ImportProgress>> {
         let path_text = || self.path.display().to_string();
         let text = match std::fs::read(&self.path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -128,12 +128,12 @@ impl ProgressFile {
         let progress: ImportProgress = serde_json::from_slice(&text).with_context(path_text)?;
         ensure!(progress.version == VERSION, "{}: written by a later version of holdfast", path_text());
         ensure!(
-            progress.subject.mode == subject.mode,
+            progress.subject.mode == identity.mode,
             "{}: give --merge and --clear-empty as the interrupted import had them",
             path_text()
         );
         ensure!(
-            progress.subject == *subject,
+            progress.subject == *identity,
             "{} belongs to another import, or the file has changed since: start again without --resume",
             path_text()
         );

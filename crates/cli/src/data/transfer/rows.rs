@@ -63,8 +63,8 @@ impl<'a> RowReader<'a> {
         if let Some(reason) = self.survey.shape.refusal_reason(&line.shape, self.options.short_rows) {
             line.refuse("all", reason);
         }
-        if !line.refused.is_empty() {
-            return Err(line.refused);
+        if !line.refusals.is_empty() {
+            return Err(line.refusals);
         }
         let cells = std::mem::take(&mut line.cells);
         let mut fields = Map::new();
@@ -89,15 +89,15 @@ impl<'a> RowReader<'a> {
         cleared.into_iter().for_each(|name| _ = fields.entry(name).or_insert(Value::Null));
         match self.parse_key(self.options.null_to_empty(std::mem::take(&mut line.key)), line.is_last) {
             Err(reason) => line.refuse(self.layout.key, reason),
-            Ok(_) if !line.refused.is_empty() => {}
+            Ok(_) if !line.refusals.is_empty() => {}
             Ok(_)
                 if fields.is_empty() && !is_keys_only && (self.mode == ImportMode::Replace || line.shape.is_short) =>
             {
                 line.refuse("all", "a record needs at least one value");
             }
-            Ok(key) => return Ok(ValidRow { line: line.number, key, fields }),
+            Ok(key) => return Ok(ValidRow { line: line.line_number, key, fields }),
         }
-        Err(line.refused)
+        Err(line.refusals)
     }
 
     fn parse_key(&self, cell: Cell, is_last: bool) -> Result<String, String> {

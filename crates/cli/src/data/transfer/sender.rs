@@ -30,12 +30,12 @@ pub(super) struct BatchSender<'a> {
     client: &'a Client,
     table: &'a TableName,
     fields: &'a [Field],
-    merges: bool,
+    is_merge: bool,
     is_dry_run: bool,
     /// False once the cluster has refused to compare: it has nodes of an earlier release, or allows no dry run.
-    pub(super) compares: Cell<bool>,
+    pub(super) is_comparing: Cell<bool>,
     /// The keys of the records that a dry run would have created, if later rows can refer to them.
-    created: RefCell<HashSet<String>>,
+    created_keys: RefCell<HashSet<String>>,
 }
 
 #[derive(Deserialize)]
@@ -51,7 +51,15 @@ impl<'a> BatchSender<'a> {
         merges: bool,
         is_dry_run: bool,
     ) -> Self {
-        Self { client, table, fields, merges, is_dry_run, compares: Cell::new(true), created: RefCell::default() }
+        Self {
+            client,
+            table,
+            fields,
+            is_merge: merges,
+            is_dry_run,
+            is_comparing: Cell::new(true),
+            created_keys: RefCell::default(),
+        }
     }
 
     /// Returns the fields that refer to records of the same table.
@@ -72,7 +80,7 @@ impl<'a> BatchSender<'a> {
         let mut chunk_rows = batch.rows.len();
         while offset < batch.rows.len() {
             let rows = &batch.rows[offset..batch.rows.len().min(offset + chunk_rows)];
-            let is_compared = self.compares.get();
+            let is_compared = self.is_comparing.get();
             let error = match if is_compared { self.compare(rows).await } else { self.write(rows).await } {
                 Ok(counts) => {
                     batch.counts.add(&counts);
@@ -113,7 +121,7 @@ impl<'a> BatchSender<'a> {
         } else {
             return false;
         };
-        if self.compares.replace(false) {
+        if self.is_comparing.replace(false) {
             eprintln!("warning: the rows are not compared with the stored records: {}", sanitise(reason));
         }
         true
@@ -124,7 +132,7 @@ impl<'a> BatchSender<'a> {
         let comparison = self.transact(query, rows.iter().map(|row| self.operation(row)).collect()).await?;
         if self.is_dry_run && self.has_self_references() {
             let keys = comparison.created.iter().filter_map(|index| Some(rows.get(*index)?.key.clone()));
-            self.created.borrow_mut().extend(keys);
+            self.created_keys.borrow_mut().extend(keys);
         }
         Ok(ImportCounts::from_comparison(comparison, |index| Some(rows.get(index)?.key.clone())))
     }
@@ -139,7 +147,7 @@ impl<'a> BatchSender<'a> {
         let mut missing = Vec::new();
         if !bare_keys.is_empty() {
             let path = format!("{}/lookup", self.table.path());
-            missing = self.client.post(&path, &json!({"keys": bare_keys})).await?.read::<LookupResult>()?.missing;
+            missing = self.client.post(&path, &json!({"keys": bare_keys})).await?.parse::<LookupResult>()?.missing;
         }
         let table = &self.table.table;
         let operation = |row: &ValidRow| match row.fields.is_empty() {
@@ -169,13 +177,13 @@ impl<'a> BatchSender<'a> {
             // A dry run has not stored the earlier row that this one refers to. Let the record refer to itself instead,
             // which passes the check too.
             let is_pending =
-                |value: &&mut Value| value.as_str().is_some_and(|target| self.created.borrow().contains(target));
+                |value: &&mut Value| value.as_str().is_some_and(|target| self.created_keys.borrow().contains(target));
             if let Some(value) = fields.get_mut(&field.name).filter(is_pending) {
                 *value = json!(key);
             }
         }
         // A bare key says nothing about fields, so an existing record keeps its values.
-        if self.merges || fields.is_empty() {
+        if self.is_merge || fields.is_empty() {
             json!({"op": "patch", "table": table, "key": key, "set": fields, "create": true})
         } else {
             json!({"op": "put", "table": table, "key": key, "fields": fields, "overwrite": true})
@@ -185,7 +193,7 @@ impl<'a> BatchSender<'a> {
     async fn transact(&self, query: &str, operations: Vec<Value>) -> Result<Comparison> {
         let path = format!("/v1/tenants/{}/transactions{query}", self.table.tenant);
         let response = self.client.post(&path, &json!({"operations": operations})).await?;
-        Ok(response.read::<TransactionResponse>()?.comparison.unwrap_or_default())
+        Ok(response.parse::<TransactionResponse>()?.comparison.unwrap_or_default())
     }
 }
 

@@ -38,8 +38,8 @@ struct ColumnEvidence {
     time_units: TimeUnitEvidence,
     floats: FloatEvidence,
     /// Whether a number looks like thousands, such as `15.000`. An export puts such fractions in quotes.
-    has_round: bool,
-    has_quoted_round: bool,
+    has_apparent_thousands: bool,
+    has_quoted_apparent_thousands: bool,
 }
 
 impl FileSurvey {
@@ -61,20 +61,20 @@ impl FileSurvey {
             let line = line?;
             extra_cells = extra_cells.min(line.extra_cells.unwrap_or(usize::MAX));
             has_needless_quotes = has_needless_quotes || line.has_needless_quotes(fields);
-            if line.refused.is_empty() {
-                shape.add(&line.shape, line.number);
+            if line.refusals.is_empty() {
+                shape.add(&line.shape, line.line_number);
                 key_floats.add(line.key.text().unwrap_or_default());
                 if should_check(&line.key) {
-                    key_warnings.add_key(line.number, &line.key);
+                    key_warnings.add_key(line.line_number, &line.key);
                 }
             }
             for (field, cell) in &line.cells {
                 let evidence = columns[*field].get_or_insert_default();
                 // The cells of a broken row may be in other columns than their own.
-                if line.refused.is_empty() {
+                if line.refusals.is_empty() {
                     evidence.add(fields[*field].kind, cell);
                     if should_check(cell) {
-                        column_warnings[*field].add(line.number, cell, fields[*field].kind == FieldKind::Text);
+                        column_warnings[*field].add(line.line_number, cell, fields[*field].kind == FieldKind::Text);
                     }
                 }
             }
@@ -96,14 +96,14 @@ impl FileSurvey {
         let formats = columns.iter().zip(fields).map(|(evidence, field)| {
             let evidence = evidence.as_ref()?;
             let explicit = options.decimal_mark(&field.name).or_else(|| single(&evidence.marks));
-            let is_ambiguous =
-                marks.is_empty() && (evidence.has_round || evidence.has_quoted_round && has_needless_quotes);
+            let is_ambiguous = marks.is_empty()
+                && (evidence.has_apparent_thousands || evidence.has_quoted_apparent_thousands && has_needless_quotes);
             let assumed =
                 file_mark.filter(|mark| explicit.is_none() && !is_ambiguous && evidence.allows_mark(field.kind, *mark));
             warnings.extend(assumed.map(|mark| assumed_mark_warning(&field.name, mark)));
             Some(ColumnFormat {
-                mark: explicit.or(assumed),
-                order: options.dates.or_else(|| single(&evidence.orders)),
+                decimal_mark: explicit.or(assumed),
+                date_order: options.dates.or_else(|| single(&evidence.orders)),
                 // Dots put the day first, unless the column proves the opposite.
                 dotted_order: match evidence.dotted_orders.as_slice() {
                     [DateOrder::MonthFirst] => options.dates.unwrap_or(DateOrder::MonthFirst),
@@ -149,8 +149,9 @@ impl ColumnEvidence {
             FieldKind::Int | FieldKind::Float | FieldKind::Decimal if !matches!(cell, Cell::Number(_)) => {
                 push_unique(&mut self.marks, numbers::detect_mark(text));
                 push_unique(&mut self.ambiguous_marks, numbers::ambiguous_mark(text));
-                self.has_round |= matches!(cell, Cell::Unquoted(_)) && numbers::looks_like_thousands(text);
-                self.has_quoted_round |= matches!(cell, Cell::Quoted(_)) && numbers::looks_like_thousands(text);
+                self.has_apparent_thousands |= matches!(cell, Cell::Unquoted(_)) && numbers::looks_like_thousands(text);
+                self.has_quoted_apparent_thousands |=
+                    matches!(cell, Cell::Quoted(_)) && numbers::looks_like_thousands(text);
             }
             FieldKind::Text => self.floats.add(text),
             FieldKind::Time | FieldKind::Date => {

@@ -78,7 +78,7 @@ fn import_as_text(file: &[u8], key: &str, options: &ParseOptions, sheet: Option<
 
 /// Imports a file and compares its rows. An `expected` row with `…` gives a prefix and a substring.
 #[track_caller]
-fn check(file: impl AsRef<[u8]>, options: &ParseOptions, expected: &[&str]) {
+fn assert_imported_rows(file: impl AsRef<[u8]>, options: &ParseOptions, expected: &[&str]) {
     let rows = import_as_text(file.as_ref(), "key", options, None).unwrap();
     let matches = |(row, expected): (&String, &&str)| match expected.split_once('…') {
         Some((start, part)) => row.starts_with(start) && row.contains(part),
@@ -140,58 +140,74 @@ fn parquet(name: &str, kind: Kind, values: &[Json]) -> Vec<u8> {
 }
 
 #[test]
-fn csv_and_json_agree_and_report_errors() {
+fn csv_and_json_imports_give_same_rows_and_report_errors() {
     let defaults = ParseOptions::default();
     let ann = r#"7 calls="40" first_name="Ann""#;
     let sheet = "KEY;First Name;CALLS;\n7;Ann;40;\n8;Bob;old;\n;Eve;1;\n";
-    check(sheet, &defaults, &[ann, "line 3, calls…whole number", "line 4, key…1 to 512"]);
+    assert_imported_rows(sheet, &defaults, &[ann, "line 3, calls…whole number", "line 4, key…1 to 512"]);
     let objects = "{\"key\":7,\"first_name\":\"Ann\",\"calls\":\"40\"}\n{\"x\":1}\nno\n{\"key\":1,\"key\":2}\n";
-    check(objects, &defaults, &[ann, "line 2, x…no such field", "line 3, all…no JSON", "line 4, key…twice"]);
-    check("key,calls\ntotal,1\nTotal,1\n", &defaults, &[r#"total calls="1""#, "line 3, key…sum"]);
-    check(r#"{"key":89441000301234567890,"name":"SIM"}"#, &defaults, &[r#"89441000301234567890 name="SIM""#]);
+    assert_imported_rows(
+        objects,
+        &defaults,
+        &[ann, "line 2, x…no such field", "line 3, all…no JSON", "line 4, key…twice"],
+    );
+    assert_imported_rows("key,calls\ntotal,1\nTotal,1\n", &defaults, &[r#"total calls="1""#, "line 3, key…sum"]);
+    assert_imported_rows(
+        r#"{"key":89441000301234567890,"name":"SIM"}"#,
+        &defaults,
+        &[r#"89441000301234567890 name="SIM""#],
+    );
     assert!(
         import_as_text(b"key,name,Name\n1,a,b\n", "key", &defaults, None).unwrap_err().to_string().contains("repeats")
     );
 }
 
 #[test]
-fn no_cell_is_silently_dropped() {
+fn csv_import_never_silently_drops_cells() {
     let defaults = ParseOptions::default();
     let extra = "key,name,city\n1,Smith, John,Leeds\n2,Smith, John,\n3,Ann,Bern\n";
-    check(extra, &defaults, &["line 2, column 4…no column", "line 3, all…more cells", r#"3 name="Ann" city="Bern""#]);
-    check("key,name\n1,Ann,\n2,Bob,\n", &defaults, &[r#"1 name="Ann""#, r#"2 name="Bob""#]);
+    assert_imported_rows(
+        extra,
+        &defaults,
+        &["line 2, column 4…no column", "line 3, all…more cells", r#"3 name="Ann" city="Bern""#],
+    );
+    assert_imported_rows("key,name\n1,Ann,\n2,Bob,\n", &defaults, &[r#"1 name="Ann""#, r#"2 name="Bob""#]);
     let open = "key,name,city\n1,\"Ann,Bern\n2,Bob,Lyon\n3,\"Eve\",Delft\n4,Max,Basel\n";
-    check(open, &defaults, &["line 2, all…up to line 4", r#"4 name="Max" city="Basel""#]);
+    assert_imported_rows(open, &defaults, &["line 2, all…up to line 4", r#"4 name="Max" city="Basel""#]);
     let empty = "key,name,city\n1,\"\",Bern\n2,,\n";
-    check(empty, &defaults, &[r#"1 name="" city="Bern""#, "2 name=null city=null"]);
+    assert_imported_rows(empty, &defaults, &[r#"1 name="" city="Bern""#, "2 name=null city=null"]);
     for header in ["key,name,city", "\"key\",\"name\",\"city\""] {
-        check(format!("{header}\n\"1\",\"\",\"Bern\"\n"), &defaults, &[r#"1 city="Bern""#]);
+        assert_imported_rows(format!("{header}\n\"1\",\"\",\"Bern\"\n"), &defaults, &[r#"1 city="Bern""#]);
     }
 }
 
 #[test]
-fn whole_column_decides_number_and_date_format() {
+fn import_infers_number_and_date_format_from_whole_column() {
     let defaults = ParseOptions::default();
     let thousands = "key;price;calls\n1;2.500;15.000\n2;1.234,50;7\n";
     let second = r#"2 price="1234.50" calls="7""#;
-    check(thousands, &defaults, &["line 2, calls…--decimal", second]);
-    check(thousands, &with_decimal(&["calls=comma"]), &[r#"1 price="2500" calls="15000""#, second]);
-    check("key;price\n1;2.500\n2;7\n", &defaults, &["line 2, price…--decimal", r#"2 price="7""#]);
-    check("key,calls\n1,15.000\n", &defaults, &["line 2, calls…--decimal"]);
-    check("key,price\n1,1.125\n", &defaults, &[r#"1 price="1.125""#]);
-    check("key,day\n1,05/12/2026\n2,12/18/2026\n", &defaults, &[r#"1 day="2026-05-12""#, r#"2 day="2026-12-18""#]);
-    check("key,day\n1,05/12/2026\n", &defaults, &["line 2, day…--dates"]);
+    assert_imported_rows(thousands, &defaults, &["line 2, calls…--decimal", second]);
+    assert_imported_rows(thousands, &with_decimal(&["calls=comma"]), &[r#"1 price="2500" calls="15000""#, second]);
+    assert_imported_rows("key;price\n1;2.500\n2;7\n", &defaults, &["line 2, price…--decimal", r#"2 price="7""#]);
+    assert_imported_rows("key,calls\n1,15.000\n", &defaults, &["line 2, calls…--decimal"]);
+    assert_imported_rows("key,price\n1,1.125\n", &defaults, &[r#"1 price="1.125""#]);
+    assert_imported_rows(
+        "key,day\n1,05/12/2026\n2,12/18/2026\n",
+        &defaults,
+        &[r#"1 day="2026-05-12""#, r#"2 day="2026-12-18""#],
+    );
+    assert_imported_rows("key,day\n1,05/12/2026\n", &defaults, &["line 2, day…--dates"]);
 }
 
 #[test]
-fn decimal_mark_is_per_column_and_guesses_warn() {
+fn import_infers_decimal_mark_per_column_and_warns_when_guessing() {
     let defaults = ParseOptions::default();
     let mixed = "key;ratio;price\n1;1,50;47.376\n";
-    check(mixed, &defaults, &["line 2, price…--decimal"]);
-    check(mixed, &with_decimal(&["price=point", "comma"]), &[r#"1 price="47.376"…ratio="#]);
-    check("key,price\n1,\"1,234\"\n", &defaults, &["line 2, price…--decimal"]);
+    assert_imported_rows(mixed, &defaults, &["line 2, price…--decimal"]);
+    assert_imported_rows(mixed, &with_decimal(&["price=point", "comma"]), &[r#"1 price="47.376"…ratio="#]);
+    assert_imported_rows("key,price\n1,\"1,234\"\n", &defaults, &["line 2, price…--decimal"]);
     for file in ["key\tprice\n1\t1.125\n", "key,price\n1,1.125\n"] {
-        check(file, &defaults, &[r#"1 price="1.125""#]);
+        assert_imported_rows(file, &defaults, &[r#"1 price="1.125""#]);
         assert!(import_warnings(file).contains("--decimal price=comma"));
     }
     assert_eq!(import_warnings("key,price\n1,1.125\n2,1.5\n"), "");
@@ -199,45 +215,57 @@ fn decimal_mark_is_per_column_and_guesses_warn() {
 }
 
 #[test]
-fn short_row_may_omit_only_trailing_cells() {
+fn short_csv_row_may_omit_only_trailing_cells() {
     let defaults = ParseOptions::default();
     let start = "key,name,city,first_name\n1,Ann,Bern,4411\n";
     let ann = r#"1 name="Ann" city="Bern" first_name="4411""#;
-    check(format!("{start}2,Bob,Lyon\n"), &defaults, &[ann, r#"2 name="Bob" city="Lyon""#]);
-    check(format!("{start}2,Lyon\n"), &defaults, &[ann, r#"2 name="Lyon""#]);
+    assert_imported_rows(format!("{start}2,Bob,Lyon\n"), &defaults, &[ann, r#"2 name="Bob" city="Lyon""#]);
+    assert_imported_rows(format!("{start}2,Lyon\n"), &defaults, &[ann, r#"2 name="Lyon""#]);
     assert!(
         import_warnings(format!("{start}2,Lyon\n")).contains("first on line 3, are taken to lack their last cells")
     );
     let allowed = ParseOptions { short_rows: true, ..ParseOptions::default() };
-    check(format!("{start}2,4412\n"), &allowed, &[ann, r#"2 name="4412""#]);
-    check(format!("{start}2,Bob,4412\n"), &defaults, &[ann, "line 3, all…later column"]);
-    check(format!("{start}2,Bob,Be"), &defaults, &[ann, "line 3, all…cut off"]);
-    check(format!("{start}2,Bob\n3,Cy,,\n"), &defaults, &[ann, "line 3, all…fewer cells", r#"3 name="Cy""#]);
+    assert_imported_rows(format!("{start}2,4412\n"), &allowed, &[ann, r#"2 name="4412""#]);
+    assert_imported_rows(format!("{start}2,Bob,4412\n"), &defaults, &[ann, "line 3, all…later column"]);
+    assert_imported_rows(format!("{start}2,Bob,Be"), &defaults, &[ann, "line 3, all…cut off"]);
+    assert_imported_rows(
+        format!("{start}2,Bob\n3,Cy,,\n"),
+        &defaults,
+        &[ann, "line 3, all…fewer cells", r#"3 name="Cy""#],
+    );
 }
 
 #[test]
-fn decimals_and_floats_lose_no_digits() {
+fn import_refuses_decimals_and_floats_that_lose_digits() {
     let file = "key;price;ratio\n1;4,41135E+11;1\n2;1;9007199254740993\n3;2,5E+6;4,41135E+11\n";
     let rows = ["line 2, price…lost digits", "line 3, ratio…rounded", r#"3 price="2500000" ratio=441135000000.0"#];
-    check(file, &ParseOptions::default(), &rows);
-    check(r#"{"key": "1", "ratio": 9007199254740993}"#, &ParseOptions::default(), &["line 1, ratio…rounded"]);
+    assert_imported_rows(file, &ParseOptions::default(), &rows);
+    assert_imported_rows(
+        r#"{"key": "1", "ratio": 9007199254740993}"#,
+        &ParseOptions::default(),
+        &["line 1, ratio…rounded"],
+    );
 }
 
 #[test]
-fn rounded_scientific_numbers_are_refused() {
+fn import_refuses_numbers_rounded_to_scientific_notation() {
     let file = "key,calls,name\n1,4.41135E+11,a\n2,1,4.41135E+11\n8.9441E+19,1,a\n4,1E+3,1E5\n";
     let lost = ["line 2, calls…lost digits", "line 3, name…lost digits", "line 4, key…lost digits"];
-    check(file, &ParseOptions::default(), &[lost[0], lost[1], lost[2], r#"4 calls="1000" name="1E5""#]);
+    assert_imported_rows(file, &ParseOptions::default(), &[lost[0], lost[1], lost[2], r#"4 calls="1000" name="1E5""#]);
     let records = [("4E+11".to_owned(), Map::from_iter([("name".to_owned(), json!("4.4E+11"))]))];
     let exported = export(FileFormat::Csv, &fields(&[("name", Kind::Text)]), &records, true);
-    check(exported, &ParseOptions::default(), &[r#"4E+11 name="4.4E+11""#]);
+    assert_imported_rows(exported, &ParseOptions::default(), &[r#"4E+11 name="4.4E+11""#]);
 }
 
 #[test]
-fn repeated_header_is_skipped_different_header_fails() {
+fn import_skips_repeated_header_and_rejects_different_one() {
     let defaults = ParseOptions::default();
     for header in ["key,name", "\u{feff}\"Key\",\"Name\""] {
-        check(format!("{header}\n1,Ann\n{header}\nkey,Bob\n"), &defaults, &[r#"1 name="Ann""#, r#"key name="Bob""#]);
+        assert_imported_rows(
+            format!("{header}\n1,Ann\n{header}\nkey,Bob\n"),
+            &defaults,
+            &[r#"1 name="Ann""#, r#"key name="Bob""#],
+        );
     }
     for header in ["key,city,name", "key,name,note", "key,note,name,city"] {
         let file = format!("key,name,city\n1,Ann,Bern\n{header}\n");
@@ -249,7 +277,7 @@ fn repeated_header_is_skipped_different_header_fails() {
         );
     }
     let records = [("key".to_owned(), Map::from_iter([("name".to_owned(), json!("name"))]))];
-    check(
+    assert_imported_rows(
         export(FileFormat::Csv, &fields(&[("name", Kind::Text)]), &records, true),
         &defaults,
         &[r#"key name="name""#],
@@ -257,24 +285,28 @@ fn repeated_header_is_skipped_different_header_fails() {
 }
 
 #[test]
-fn mangled_texts_are_restored_or_refused() {
+fn import_restores_or_refuses_text_mangled_by_spreadsheets() {
     let defaults = ParseOptions::default();
     let formulas = "key,name,calls\n=\"01\",\"=\"\"0113\"\"\",=\"7\"\n2,=\"\",1\n";
-    check(formulas, &defaults, &[r#"01 calls="7" name="0113""#, r#"2 calls="1""#]);
+    assert_imported_rows(formulas, &defaults, &[r#"01 calls="7" name="0113""#, r#"2 calls="1""#]);
     let floats = "key,name\n4411349.0,441134960001.0\n2.0,112.0\n";
-    check(floats, &defaults, &[r#"4411349 name="441134960001""#, r#"2 name="112""#]);
-    check("key,name\n250.0,1.0\n250.1,12.0\n", &defaults, &[r#"250.0 name="1.0""#, r#"250.1 name="12.0""#]);
+    assert_imported_rows(floats, &defaults, &[r#"4411349 name="441134960001""#, r#"2 name="112""#]);
+    assert_imported_rows(
+        "key,name\n250.0,1.0\n250.1,12.0\n",
+        &defaults,
+        &[r#"250.0 name="1.0""#, r#"250.1 name="12.0""#],
+    );
     for cell in ["\"4,41135E+11\"", "8.944100030123457e+19", "9944100030123456.0", "1067.0", "#NAME?", "nan"] {
         let file = format!("key,name\n1,{cell}\n{cell},a\n");
         let text = cell.trim_matches('"');
-        check(&file, &defaults, &["line 2, name…--keep-texts", "line 3, key…--keep-texts"]);
+        assert_imported_rows(&file, &defaults, &["line 2, name…--keep-texts", "line 3, key…--keep-texts"]);
         let keep_texts = ParseOptions { keep_texts: true, ..ParseOptions::default() };
-        check(&file, &keep_texts, &[&format!("1 name=\"{text}\""), &format!("{text} name=\"a\"")]);
+        assert_imported_rows(&file, &keep_texts, &[&format!("1 name=\"{text}\""), &format!("{text} name=\"a\"")]);
     }
 }
 
 #[test]
-fn merge_clears_empty_cells_only_on_request() {
+fn merge_import_clears_empty_cells_only_on_request() {
     let fields = fields(&FIELDS);
     let options = ParseOptions { null: vec!["\\N".into()], ..ParseOptions::default() };
     let file = "key,name,calls\n1,Ann,\n2,\\N,\\N\n";
@@ -289,7 +321,7 @@ fn merge_clears_empty_cells_only_on_request() {
 }
 
 #[test]
-fn suspicious_cells_cause_warning() {
+fn import_warns_about_suspicious_cells() {
     let fields = fields(&[("phone", Kind::Text), ("zip", Kind::Text), ("note", Kind::Text)]);
     let warnings = |file: &str| import_in_mode(ImportMode::Merge, file, &fields, &ParseOptions::default()).0;
     for (file, expected) in [
@@ -311,7 +343,7 @@ fn suspicious_cells_cause_warning() {
 }
 
 #[test]
-fn legacy_export_is_detected() {
+fn import_detects_csv_export_of_older_release() {
     let fields = fields(&[("note", Kind::Text), ("rate", Kind::Decimal), ("added", Kind::Int)]);
     let read = |file: &str, old_export| {
         import_in_mode(ImportMode::Merge, file, &fields, &ParseOptions { old_export, ..ParseOptions::default() })
@@ -333,7 +365,7 @@ fn legacy_export_is_detected() {
 }
 
 #[test]
-fn possible_legacy_export_causes_warning() {
+fn import_warns_if_file_may_be_legacy_export() {
     let mut fields = fields(&[("note", Kind::Text), ("city", Kind::Text)]);
     fields[1].default = Some(json!("Bern"));
     for (file, by_default, as_legacy) in [
@@ -361,28 +393,32 @@ fn possible_legacy_export_causes_warning() {
 }
 
 #[test]
-fn hidden_rows_and_columns_cause_warning() {
+fn workbook_import_warns_about_hidden_rows_and_columns() {
     let expected = "the column 'city' is hidden in the sheet, but is read\n\
                     row 3 and 1 more are hidden or filtered out, but read: delete rows that are not meant";
     assert_eq!(import_warnings(fixture("filtered.xlsx")), expected);
 }
 
 #[test]
-fn cells_of_other_locales_are_read() {
+fn import_parses_localised_booleans_numbers_and_times() {
     let file = "key;active;price;at\n1;WAHR;−3,20;2026-12-01 09:30:00 +0100\n2;FAŁSZ;–1;1.12.2026 09:30 GMT-05:00\n";
     let first = r#"1 active=true price="-3.20" at="2026-12-01T08:30:00.000Z""#;
-    check(file, &ParseOptions::default(), &[first, r#"2 active=false price="-1" at="2026-12-01T14:30:00.000Z""#]);
+    assert_imported_rows(
+        file,
+        &ParseOptions::default(),
+        &[first, r#"2 active=false price="-1" at="2026-12-01T14:30:00.000Z""#],
+    );
 }
 
 #[test]
-fn apparent_thousands_require_decimal_option() {
+fn ambiguous_thousands_separator_requires_decimal_option() {
     let defaults = ParseOptions::default();
     let file = "key,price\n1,15.000\n2,1.125\n";
-    check(file, &defaults, &["line 2, price…--decimal", "line 3, price…--decimal"]);
-    check(file, &with_decimal(&["comma"]), &[r#"1 price="15000""#, r#"2 price="1125""#]);
+    assert_imported_rows(file, &defaults, &["line 2, price…--decimal", "line 3, price…--decimal"]);
+    assert_imported_rows(file, &with_decimal(&["comma"]), &[r#"1 price="15000""#, r#"2 price="1125""#]);
     let records = [("1".to_owned(), Map::from_iter([("price".to_owned(), json!("15.000"))]))];
     for format in [FileFormat::Csv, FileFormat::Ndjson] {
-        check(
+        assert_imported_rows(
             export(format, &fields(&[("price", Kind::Decimal)]), &records, true),
             &defaults,
             &[r#"1 price="15.000""#],
@@ -391,16 +427,16 @@ fn apparent_thousands_require_decimal_option() {
 }
 
 #[test]
-fn durations_in_lists_require_matching_unit() {
+fn parquet_durations_in_lists_require_matching_unit_option() {
     let file = fixture("waits.parquet");
     let unit = |durations| ParseOptions { durations, ..ParseOptions::default() };
-    check(&file, &unit(None), &["line 1, tags…--durations"]);
-    check(&file, &unit(Some(DurationUnit::Seconds)), &["line 1, tags…--durations milliseconds"]);
-    check(&file, &unit(Some(DurationUnit::Milliseconds)), &[r#"a tags=[{"wait":95000}]"#]);
+    assert_imported_rows(&file, &unit(None), &["line 1, tags…--durations"]);
+    assert_imported_rows(&file, &unit(Some(DurationUnit::Seconds)), &["line 1, tags…--durations milliseconds"]);
+    assert_imported_rows(&file, &unit(Some(DurationUnit::Milliseconds)), &[r#"a tags=[{"wait":95000}]"#]);
 }
 
 #[test]
-fn exported_null_does_not_become_default() {
+fn exported_null_is_not_reimported_as_field_default() {
     let mut fields = fields(&[("name", Kind::Text), ("city", Kind::Text)]);
     fields[1].default = Some(json!("Bern"));
     let values = Map::from_iter([("name".to_owned(), json!("Ann")), ("city".to_owned(), Json::Null)]);
@@ -413,7 +449,7 @@ fn exported_null_does_not_become_default() {
 }
 
 #[test]
-fn export_guards_formulas_after_semicolons() {
+fn csv_export_escapes_formulas_after_semicolons() {
     let values = Map::from_iter([("name".to_owned(), json!("a;=1+1;b")), ("tags".to_owned(), json!([";=1"]))]);
     let file =
         export(FileFormat::Csv, &fields(&[("name", Kind::Text), ("tags", Kind::List)]), &[("k".into(), values)], true);
@@ -421,14 +457,18 @@ fn export_guards_formulas_after_semicolons() {
 }
 
 #[test]
-fn milliseconds_are_inferred_but_durations_need_unit() {
+fn import_infers_millisecond_timestamps_but_requires_duration_unit() {
     let defaults = ParseOptions::default();
     let first = r#"1 at="2026-12-18T01:00:00.000Z""#;
     let early = [first, r#"2 at="1970-01-01T00:00:00.000Z""#, r#"3 at="1970-01-02T00:00:00.000Z""#];
-    check(r#"[{"key":1,"at":1797555600000},{"key":2,"at":0},{"key":3,"at":86400000}]"#, &defaults, &early);
-    check("key,at\n1,1797555600000\n2,1797555600\n", &defaults, &[first, "line 3, at…--times"]);
-    check(fixture("durations.parquet"), &defaults, &["line 1, calls…--durations"]);
-    check(
+    assert_imported_rows(
+        r#"[{"key":1,"at":1797555600000},{"key":2,"at":0},{"key":3,"at":86400000}]"#,
+        &defaults,
+        &early,
+    );
+    assert_imported_rows("key,at\n1,1797555600000\n2,1797555600\n", &defaults, &[first, "line 3, at…--times"]);
+    assert_imported_rows(fixture("durations.parquet"), &defaults, &["line 1, calls…--durations"]);
+    assert_imported_rows(
         fixture("durations.parquet"),
         &ParseOptions { durations: Some(DurationUnit::Seconds), ..defaults },
         &[r#"a calls="95""#],
@@ -436,13 +476,13 @@ fn milliseconds_are_inferred_but_durations_need_unit() {
 }
 
 #[test]
-fn merged_cells_and_uncalculated_formulas_are_refused() {
+fn workbook_import_refuses_merged_cells_and_uncalculated_formulas() {
     let expected = [r#"a name="+4411" city="Bern""#, "line 3, city…merged", "line 4, name…no saved value"];
-    check(fixture("report.xlsx"), &ParseOptions::default(), &expected);
+    assert_imported_rows(fixture("report.xlsx"), &ParseOptions::default(), &expected);
 }
 
 #[test]
-fn ambiguous_times_are_refused() {
+fn import_refuses_ambiguous_timestamps() {
     let utc = in_zone("UTC");
     let london = in_zone("Europe/London");
     for (number, unit, time) in [
@@ -453,30 +493,30 @@ fn ambiguous_times_are_refused() {
     ] {
         let file = format!("key,at\n1,{number}\n");
         let expected = format!("1 at=\"2026-12-18T{time}:00.000Z\"");
-        check(&file, &utc, &["line 2, at…--times"]);
-        check(&file, &ParseOptions { times: Some(unit), ..utc.clone() }, &[expected.as_str()]);
+        assert_imported_rows(&file, &utc, &["line 2, at…--times"]);
+        assert_imported_rows(&file, &ParseOptions { times: Some(unit), ..utc.clone() }, &[expected.as_str()]);
     }
     let file = "key,at\n1,2026-10-25 01:30:00\n2,2026-03-29 01:30:00\n";
-    check(file, &london, &["line 2, at…twice", "line 3, at…does not exist"]);
+    assert_imported_rows(file, &london, &["line 2, at…twice", "line 3, at…does not exist"]);
     let earlier = ParseOptions { repeated_times: Some(RepeatedTime::Earlier), ..london };
-    check(file, &earlier, &[r#"1 at="2026-10-25T00:30:00.000Z""#, "line 3, at…does not exist"]);
+    assert_imported_rows(file, &earlier, &[r#"1 at="2026-10-25T00:30:00.000Z""#, "line 3, at…does not exist"]);
 }
 
 #[test]
-fn typed_numbers_keep_their_values() {
+fn parquet_import_preserves_numbers_despite_decimal_option() {
     let comma = with_decimal(&["comma"]);
-    check(parquet("price", Kind::Decimal, &[json!("1.125")]), &comma, &[r#"1 price="1.125""#]);
+    assert_imported_rows(parquet("price", Kind::Decimal, &[json!("1.125")]), &comma, &[r#"1 price="1.125""#]);
     let phones = parquet("name", Kind::Float, &[json!(441_134_960_000.0), json!(8.9e19)]);
-    check(phones, &comma, &[r#"1 name="441134960000""#, "line 2, name…lost digits"]);
+    assert_imported_rows(phones, &comma, &[r#"1 name="441134960000""#, "line 2, name…lost digits"]);
 }
 
 #[test]
-fn parquet_rows_are_read_despite_zero_count() {
+fn parquet_rows_are_read_despite_zero_row_count_in_footer() {
     let mut file = parquet("calls", Kind::Int, &[json!(5), json!(6)]);
     // In Thrift: the number 2, and the beginning of the list of row groups.
     let index = file.windows(4).position(|bytes| bytes == [0x16, 4, 0x19, 0x1c]).unwrap();
     file[index + 1] = 0;
-    check(file, &ParseOptions::default(), &[r#"1 calls="5""#, r#"2 calls="6""#]);
+    assert_imported_rows(file, &ParseOptions::default(), &[r#"1 calls="5""#, r#"2 calls="6""#]);
 }
 
 #[test]
@@ -489,14 +529,14 @@ fn workbooks_and_gzip_are_detected_by_content() {
         "line 5, price…#DIV/0!",
         "line 6, price…no saved value",
     ];
-    check(&book, &utc, &expected);
+    assert_imported_rows(&book, &utc, &expected);
     assert_eq!(import_as_text(&book, "key", &utc, Some("old")).unwrap(), [r#"a name="Bob""#]);
     assert!(import_as_text(&book, "key", &utc, Some("x")).unwrap_err().to_string().contains("Notes, Contacts, Old"));
-    check(fixture("contacts.csv.gz"), &utc, &[r#"1 name="Müller""#]);
+    assert_imported_rows(fixture("contacts.csv.gz"), &utc, &[r#"1 name="Müller""#]);
 }
 
 #[test]
-fn third_party_parquet_matches_its_csv() {
+fn third_party_parquet_imports_same_rows_as_its_csv() {
     let records = |name: &str| import_as_text(&fixture(name), "id", &in_zone("UTC"), None).unwrap();
     for (table, sheet) in [
         ("pandas.parquet", "pandas.csv"),
@@ -513,7 +553,7 @@ fn third_party_parquet_matches_its_csv() {
 }
 
 #[test]
-fn csv_guards_formulas_unless_disabled() {
+fn csv_export_escapes_formulas_unless_disabled() {
     let records = [("k".to_owned(), Map::from_iter([("name".to_owned(), json!("+4411"))]))];
     let csv = |is_guarded| {
         export(FileFormat::Csv, &fields(&[("name", Kind::Text), ("at", Kind::Time)]), &records, is_guarded)

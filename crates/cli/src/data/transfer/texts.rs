@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damaged_cells_are_refused_despite_other_fractions() {
+    fn restore_text_refuses_mangled_cells_in_column_with_fractions() {
         let is_refused = |text| {
             restore_text(text, FloatEvidence { digits_max: 12, has_fractions: true, is_telephone: false }).is_err()
         };

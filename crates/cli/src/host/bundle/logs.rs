@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn log_line_keeps_location_and_drops_texts() {
+    fn support_bundle_log_keeps_source_location_and_drops_messages() {
         let line = r#"{"level": "WARN", "target": "iam::a", "line_number": 7, "message": "marked", "name": "marked"}"#;
         assert_eq!(filter_line(line), Some(json!({"level": "WARN", "target": "iam::a", "line_number": 7})));
         let panic = filter_line("thread 'marked' (7) panicked at crates/a/src/b.rs:1:2:");

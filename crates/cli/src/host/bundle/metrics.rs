@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unlisted_label_values_become_numbers() {
+    fn support_bundle_replaces_unlisted_metric_labels_with_numbers() {
         let text = r#"holdfast_a{route="/v1/{tenant}",sink="a\",what=\"marked"} 1
 holdfast_b{source="marked\\",what="taken"} 2
 holdfast_c{sink="marked

@@ -45,7 +45,7 @@ pub(super) async fn change_password(
     let password = init::generate_password(login, &SystemEntropy);
     let change = ChangePassword { current: current.into(), new: password.clone(), totp };
     let prepare = |request: Request| request.json(&change).header("prefer", "return=representation");
-    let changed: PasswordChangeResponse = session.send(Method::PUT, "/v1/me/password", prepare).await?.read()?;
+    let changed: PasswordChangeResponse = session.send(Method::PUT, "/v1/me/password", prepare).await?.parse()?;
     let new = changed.session.with_context(|| format!("{login} has no session after the change of the password"))?;
     Ok((password, session.with_token(&new.token)))
 }
@@ -68,7 +68,7 @@ pub(super) async fn create_tenant_with_admin(
     let new = NewTenant { name: tenant.into(), allowed_regions: Vec::new(), continuity_class: 0 };
     operator.post("/v1/tenants", &new).await?;
     let user = new_user(login, person, Some(tenant), "tenant-admin agent auditor soc");
-    let CreatedUser { totp_uri, .. } = operator.post("/v1/users", &user).await?.read()?;
+    let CreatedUser { totp_uri, .. } = operator.post("/v1/users", &user).await?.parse()?;
     let uri = totp_uri.context("the new administrator has no TOTP URI")?;
     let totp = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next());
     let totp = totp.context("the TOTP URI has no secret")?;

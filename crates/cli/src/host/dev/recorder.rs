@@ -61,7 +61,7 @@ async fn try_set_up(admin: &Client, tenant: &str, secret: &mut Option<String>) -
     if recorder.get(&format!("{buckets}/{BUCKET}")).await.is_err() {
         recorder.post(&buckets, &json!({"name": BUCKET})).await?;
     }
-    recorder.post_empty(s3_credentials::PATH).await?.read()
+    recorder.post_empty(s3_credentials::PATH).await?.parse()
 }
 
 async fn issue_secret(admin: &Client, tenant: &str) -> Result<String> {
@@ -85,5 +85,5 @@ async fn issue_secret(admin: &Client, tenant: &str) -> Result<String> {
     } else {
         admin.post(service_accounts::PATH, &new).await?
     };
-    Ok(response.read::<NewSecret>()?.secret)
+    Ok(response.parse::<NewSecret>()?.secret)
 }

@@ -99,8 +99,8 @@ impl SampleWeek {
     /// Sends the logs of a tenant's machines in their order, and the logins to the agents' desktop.
     pub async fn send_events(&self, analyst: &Client, tenant: &'static str) -> Result<()> {
         let mut events = Vec::new();
-        for CompanyEvent { at_s, act, .. } in self.tenant_events(tenant) {
-            match act {
+        for CompanyEvent { at_s, act: action, .. } in self.tenant_events(tenant) {
+            match action {
                 CompanyAction::Log { line } => events.push(json!({"message": line})),
                 CompanyAction::Login { agent, typos } => events.extend((0..=*typos).rev().map(|remaining| {
                     json!({"class_uid": 3002, "activity_id": 1, "status_id": if remaining > 0 { 2 } else { 1 },

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_shared_settings_and_files_are_copied() {
+    fn joining_node_inherits_only_shared_settings_and_files() {
         let from = tempfile::tempdir().unwrap();
         let to = tempfile::tempdir().unwrap();
         let text = "node = 'a'\ncluster = 'c'\ndata = 'd'\nrule_pack = true\nkeys = { audit = 'audit.key' }\n\

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn machines_file_yields_public_addresses() {
+    fn machines_file_yields_advertised_and_listen_addresses() {
         let text = "[[regions]]\r\nname = \"eu\"\r\nnodes = [{ address = \"10.1.0.11\", clients = [\"EU.example.com\", \"203.0.113.11\"] },\r\n\
                     { address = \"eu-b.internal\", name = \"b\", listen = \"0.0.0.0\", port = 9000 }]\r\n";
         let regions = parse(text, 7400).unwrap();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn s3_port_is_fourth_unless_taken() {
+    fn s3_uses_fourth_port_of_node_or_next_free_one() {
         let text = "[[regions]]\nname = 'eu'\nnodes = [{ address = '10.1.0.11' }, \
                     { address = '10.1.0.11', port = 7403 }, { address = 'eu-3.internal' }]";
         let regions = parse(text, 7400).unwrap();
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn utf8_and_utf16_files_decode() {
+    fn decode_text_accepts_utf8_and_utf16() {
         let plain = "[[regions]]\nname = \"eu\"\nnodes = [{ address = \"10.1.0.11\" }]\n";
         let utf16: Vec<u8> = "\u{feff}".chars().chain(plain.chars()).flat_map(|c| (c as u16).to_le_bytes()).collect();
         let with_bom = [b"\xef\xbb\xbf", plain.as_bytes()].concat();
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_machines_report_reason() {
+    fn invalid_machines_file_is_rejected_with_reason() {
         let region = |nodes: &str| format!("[[regions]]\nname = \"eu\"\nnodes = [{nodes}]\n");
         for (nodes, expected) in [
             (

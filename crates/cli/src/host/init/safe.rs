@@ -64,7 +64,7 @@ impl SafeSetup {
     }
 
     /// Refuses a cluster for production that could never meet the baseline.
-    pub fn check(&self, cluster: &Cluster) -> Result<()> {
+    pub fn check_production_requirements(&self, cluster: &Cluster) -> Result<()> {
         if cluster.environment == Environment::Production {
             ensure!(
                 cluster.regions.iter().all(|region| region.nodes.len() >= REPLICATION_FACTOR),

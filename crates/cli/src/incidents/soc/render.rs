@@ -38,15 +38,15 @@ const BAR_WIDTH_MAX: u64 = 20;
 
 /// Draws the whole screen.
 pub fn draw(frame: &mut Frame<'_>, state: &SocState, now_ms: u64) {
-    let [head, body, foot] =
+    let [header_area, body, footer_area] =
         Layout::vertical([Constraint::Length(1), Constraint::Min(3), Constraint::Length(1)]).areas(frame.area());
-    frame.render_widget(header(state, now_ms), head);
+    frame.render_widget(header(state, now_ms), header_area);
     match &state.open {
         _ if state.shows_help => frame.render_widget(help(), body),
         Some(open) => draw_detail(frame, body, state, open, now_ms),
         None => list::draw(frame, body, state, now_ms),
     }
-    frame.render_widget(footer(state), foot);
+    frame.render_widget(footer(state), footer_area);
 }
 
 fn header(state: &SocState, now_ms: u64) -> Paragraph<'_> {
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn list_shows_severities_entities_and_deadlines() {
+    fn soc_incident_list_shows_severities_entities_and_deadlines() {
         let screen = render(&sample_state(), 160, 8);
         let expected = [
             "4 incidents: open, by priority",
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn narrow_terminal_drops_least_useful_columns() {
+    fn soc_list_drops_least_useful_columns_on_narrow_terminal() {
         let screen = render(&sample_state(), 80, 8);
         for part in ["severity", "critical", "title", "Door [2J forced", "user", "root +1", "203.0.113.9"] {
             assert!(screen.contains(part), "{part}\n{screen}");
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn detail_tabs_show_their_content() {
+    fn soc_incident_detail_renders_each_tab() {
         let mut state = sample_state();
         let incident = json!({
             "id": "aaaaaaaa11", "title": "Door forced", "status": "new", "severity": "critical", "risk": 120,
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn any_size_is_drawn_without_panic() {
+    fn soc_view_renders_at_any_terminal_size_without_panic() {
         let mut state = sample_state();
         for open in [None, Some(OpenIncident::default())] {
             state.open = open;

@@ -93,7 +93,7 @@ pub struct SocState {
     /// The incident that the typed text is for, in the state that it had when typing started.
     target: Option<ActionTarget>,
     /// An action on a row of several incidents, until the user says whether it is for all of them.
-    unconfirmed: Option<IncidentAction>,
+    unconfirmed_action: Option<IncidentAction>,
     /// The first incident of the last action, and the words that explain it if that incident leaves the list.
     last_outcome: Option<(String, &'static str)>,
     /// The index of the filter by status in [`STATUSES`].
@@ -220,7 +220,7 @@ impl SocState {
         if let Some((kind, typed)) = self.input.take() {
             return self.edit_text(kind, typed, key.code);
         }
-        if let Some(mut unconfirmed) = self.unconfirmed.take() {
+        if let Some(mut unconfirmed) = self.unconfirmed_action.take() {
             match key.code {
                 KeyCode::Char('y') => return KeyEffect::Action(unconfirmed),
                 KeyCode::Char('n') => {
@@ -247,8 +247,10 @@ impl SocState {
                 self.sort_index = (self.sort_index + 1) % SORTS.len();
                 return self.reload_list();
             }
-            KeyCode::Char('a') => return self.act("acknowledge", json!({}), false),
-            KeyCode::Char('m') => return self.act("assign", json!(Assign { assignee: self.login.clone() }), true),
+            KeyCode::Char('a') => return self.build_action("acknowledge", json!({}), false),
+            KeyCode::Char('m') => {
+                return self.build_action("assign", json!(Assign { assignee: self.login.clone() }), true);
+            }
             KeyCode::Char('s') => self.start_input(InputKind::Assignee),
             KeyCode::Char('c') => self.start_input(InputKind::Comment),
             KeyCode::Char('x') => self.start_input(InputKind::Cause),
@@ -320,7 +322,7 @@ impl SocState {
 
     /// Returns an action on the target incident, or asks for confirmation if its row has several incidents. With
     /// `is_conditional`, the incident must still have the entity tag that the user saw, if it was fetched in full.
-    fn act(&mut self, verb: &'static str, body: Value, is_conditional: bool) -> KeyEffect {
+    fn build_action(&mut self, verb: &'static str, body: Value, is_conditional: bool) -> KeyEffect {
         let Some(target) = self.target.take().or_else(|| self.current_target()) else { return KeyEffect::Nothing };
         let count = target.alike.len() + 1;
         let ids = std::iter::once(target.id).chain(target.alike).collect();
@@ -329,12 +331,12 @@ impl SocState {
             return KeyEffect::Action(action);
         }
         self.message = format!("{} for all {count} of this row? y: all, n: only the first, Esc: nothing", action.verb);
-        self.unconfirmed = Some(action);
+        self.unconfirmed_action = Some(action);
         KeyEffect::Nothing
     }
 
     fn set_status(&mut self, status: IncidentStatus) -> KeyEffect {
-        self.act("status", json!(SetStatus { status, why: None }), false)
+        self.build_action("status", json!(SetStatus { status, why: None }), false)
     }
 
     fn switch_tab(&mut self, forward: bool) {
@@ -383,17 +385,19 @@ impl SocState {
                 self.message = "nothing was typed, nothing is done".into();
                 KeyEffect::Nothing
             }
-            InputKind::Assignee => self.act("assign", json!(Assign { assignee: typed }), true),
-            InputKind::Comment => self.act("comments", json!(Comment { text: typed }), false),
+            InputKind::Assignee => self.build_action("assign", json!(Assign { assignee: typed }), true),
+            InputKind::Comment => self.build_action("comments", json!(Comment { text: typed }), false),
             InputKind::Merge => self.merge(&typed),
             InputKind::Mute => self.mute(&typed),
             InputKind::Cause => {
                 self.input = Some((InputKind::Actions { cause: typed }, String::new()));
                 KeyEffect::Nothing
             }
-            InputKind::Actions { cause } => {
-                self.act("close", json!(Close { cause: Some(cause), actions: Some(typed), verdict: None }), true)
-            }
+            InputKind::Actions { cause } => self.build_action(
+                "close",
+                json!(Close { cause: Some(cause), actions: Some(typed), verdict: None }),
+                true,
+            ),
         }
     }
 
@@ -406,7 +410,7 @@ impl SocState {
                 if let Some(target) = &mut self.target {
                     target.alike.clear();
                 }
-                self.act("merge", json!(Merge { incidents: matches, why: None }), false)
+                self.build_action("merge", json!(Merge { incidents: matches, why: None }), false)
             }
             _ => {
                 self.target = None;
@@ -422,7 +426,7 @@ impl SocState {
         match parse_span(span) {
             Ok(span_ms) if !reason.trim().is_empty() => {
                 let until_ms = now_ms().saturating_add(span_ms);
-                self.act("suppress", json!(MuteIncident { until_ms, why: reason.trim().to_owned() }), false)
+                self.build_action("suppress", json!(MuteIncident { until_ms, why: reason.trim().to_owned() }), false)
             }
             _ => {
                 self.target = None;
@@ -462,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn selection_follows_incident_when_list_changes() {
+    fn soc_selection_follows_incident_when_list_changes() {
         let mut state = sample_state();
         press(&mut state, "j");
         assert_eq!(state.selected_row(), Some(1));
@@ -476,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn input_applies_to_incident_selected_at_start() {
+    fn soc_input_applies_to_incident_selected_when_typing_began() {
         let mut state = sample_state();
         press(&mut state, "jxdrill\n");
         // Meanwhile a colleague closes the chosen incident, and another one comes first.
@@ -493,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_act_on_selected_or_open_incident() {
+    fn soc_shortcuts_apply_to_selected_or_open_incident() {
         let act = |id: &str, verb, body, etag: Option<&str>| {
             KeyEffect::Action(IncidentAction { ids: vec![id.into()], verb, body, etag: etag.map(str::to_owned) })
         };
@@ -512,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn filter_status_and_sort_are_in_path() {
+    fn soc_list_request_includes_filter_status_and_sort() {
         let mut state = sample_state();
         press(&mut state, "/a&b\n");
         press(&mut state, "ot");
@@ -523,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn action_on_grouped_row_needs_confirmation() {
+    fn soc_action_on_grouped_incidents_needs_confirmation() {
         let mut state = sample_state();
         let row = json!({"total": 1, "incidents": [{"id": "i1", "alike": ["i2", "i3"]}, {"id": "i4", "alike": []}]});
         state.set_list(from_partial(row));
@@ -539,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn own_close_is_reported_and_enter_opens_first() {
+    fn soc_reports_closed_incident_and_enter_opens_first_row() {
         let mut state = sample_state();
         state.record_success(&IncidentAction { ids: vec!["i1".into()], verb: "close", body: json!({}), etag: None });
         state.set_list(from_partial(json!({"incidents": [{"id": "i2"}]})));
@@ -552,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn merge_and_mute_validate_input() {
+    fn soc_merge_and_mute_prompts_reject_invalid_input() {
         let mut state = sample_state();
         let KeyEffect::Action(merge) = press(&mut state, "gi2\n") else { panic!("an act") };
         assert_eq!((merge.ids, merge.body), (vec!["i1".to_owned()], json!({"incidents": ["i2"], "why": null})));
@@ -565,7 +569,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_keys_leave_valid_selection(keys in "[ajkqmscxotrgziydhlen/?\n\u{1b}é ]{0,40}") {
+        fn soc_selection_stays_valid_after_any_key_sequence(keys in "[ajkqmscxotrgziydhlen/?\n\u{1b}é ]{0,40}") {
             let mut state = sample_state();
             press(&mut state, &keys);
             state.move_by(1);

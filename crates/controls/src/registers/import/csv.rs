@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn spreadsheet_export_is_parsed() {
+    fn register_import_parses_csv_saved_by_spreadsheet() {
         let file =
             "\u{feff}Inventory\r\nID;User;Malware Protection;Date;# Room\r\nlt-1;Ann;FALSE;18.12.2026;4\r\n;;;;\r\n";
         let topic = "malware-protection".into();
@@ -194,14 +194,14 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_encoding_reports_line() {
+    fn register_import_reports_line_with_unsupported_encoding() {
         let rows = |file: &[u8]| read_rows(kinds::find_kind("device").unwrap(), file, None).unwrap();
         assert_eq!(rows(b"id,user\n=\"01\",M\xfcller\nid,user\n"), read_devices("id,user\n01,Müller\n").unwrap());
         assert!(matches!(&rows(b"id,user\na,Ann\nb,M\x9fller\n")[..], [(3, Err(reason))] if reason.contains("UTF-8")));
     }
 
     #[test]
-    fn errors_report_their_lines() {
+    fn register_csv_import_errors_include_line_numbers() {
         let file = "id,topic,passed,dated\na,patches,,2026-12-18\nb,patches,yes,01/02/2026\nc,patches,yes,\n\
                     d,patches,yes,2026-12-18,more\ne,\"patches\n";
         let reasons = ["neither yes nor no", "two ways", "date of the evidence", "no column", "never closed"];

@@ -244,7 +244,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_files_never_panic(rest: Vec<u8>, cells in "[a-z0-9,;\"\n./ ]{0,80}", document in any_document()) {
+        fn register_importers_never_panic_on_arbitrary_files(rest: Vec<u8>, cells in "[a-z0-9,;\"\n./ ]{0,80}", document in any_document()) {
             fuzz(&rest);
             fuzz(&[b"id,user,expires,patches,dated\n".as_slice(), cells.as_bytes(), rest.as_slice()].concat());
             let run = json!({"tool": document, "results": [document]});

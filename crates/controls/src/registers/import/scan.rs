@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn sarif_skips_passed_and_suppressed_results() {
+    fn sarif_import_skips_passed_and_suppressed_results() {
         let locations = json!([{"physicalLocation": {"artifactLocation": {"uri": "usr/lib/a"}}}]);
         let rules = json!([{"id": "CVE-1", "properties": {"security-severity": "9.8"}},
             {"id": "R2", "defaultConfiguration": {"level": "note"}}]);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn osv_accepts_records_lists_and_scanner_output() {
+    fn osv_import_accepts_records_lists_and_scanner_output() {
         let package = json!({"ecosystem": "npm", "name": "a"});
         let vector = json!([{"type": "CVSS_V3", "score": "CVSS:3.1/AV:N/AC:L/PR:N/UI:R/S:C/C:L/I:L/A:N"}]);
         let first = json!({"id": "A-1", "severity": vector, "affected": [{"package": package}]});
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_report_their_lines() {
+    fn scan_import_errors_include_line_numbers() {
         let text = "{\"version\": \"2.1.0\", \"runs\": [\n{\"tool\": {}},\n{\"tool\": {}, \"results\": [\n{}]}]}";
         let failed = "2: the scan has failed, so its results are incomplete: repeat it";
         assert_eq!(describe_rows(text), [failed, "4: the result names no rule: it needs a ruleId"]);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn each_image_package_gets_own_finding() {
+    fn sarif_import_creates_one_finding_per_container_image_package() {
         let locations = json!([{"physicalLocation": {"artifactLocation": {"uri": "library/edge"}}}]);
         let results = ["Package: a\nInstalled Version: 1", "Package: b\nInstalled Version: 2"]
             .map(|text| json!({"ruleId": "CVE-1", "message": {"text": text}, "locations": locations}));

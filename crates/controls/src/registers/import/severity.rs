@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn words_and_scores_map_to_severities() {
+    fn scanner_labels_and_cvss_scores_are_mapped_to_severities() {
         let values = [json!("MODERATE"), json!("8.9"), json!(9), json!("3.9"), json!("11"), json!(null)];
         let expected = [Some("medium"), Some("high"), Some("critical"), Some("low"), None, None];
         assert_eq!(values.map(|value| ScanSeverity::from_json(&value).map(ScanSeverity::name)), expected);

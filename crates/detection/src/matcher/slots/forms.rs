@@ -206,14 +206,14 @@ mod tests {
     use events::source::text::fold_case;
 
     #[test]
-    fn folded_to_ascii_list_is_complete() {
+    fn list_of_characters_that_fold_to_ascii_is_complete() {
         let folded =
             ('\u{80}'..=char::MAX).filter(|character| fold_character_case(*character).any(|part| part.is_ascii()));
         assert_eq!(folded.map(String::from).collect::<Vec<_>>(), FOLDED_TO_ASCII);
     }
 
     #[test]
-    fn arena_folding_matches_text_fold() {
+    fn matcher_case_folding_agrees_with_reference_case_folding() {
         for text in ["", "ABC", "Microsoft® WINDOWS", "ÄÖ", "aſKb\u{130}", "x\u{e9}"] {
             let mut slots = FieldSlots::new(0);
             slots.reset(text);

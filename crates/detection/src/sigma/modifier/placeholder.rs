@@ -13,9 +13,9 @@ pub(super) fn expand(text: &str, is_regex: bool, ctx: &mut ParseContext<'_>) -> 
     let mut rest = text;
     while let Some((before, name, after)) = next_placeholder(rest) {
         let taxonomy = ctx.taxonomy.clone();
-        let filling = taxonomy.pipeline.placeholder_values(&taxonomy.source, name);
-        ctx.changes.record_placeholder(name, &filling);
-        let values: Vec<String> = match filling {
+        let placeholder_values = taxonomy.pipeline.placeholder_values(&taxonomy.source, name);
+        ctx.changes.record_placeholder(name, &placeholder_values);
+        let values: Vec<String> = match placeholder_values {
             PlaceholderValues::Values(values) if is_regex => values.iter().map(|value| regex::escape(value)).collect(),
             PlaceholderValues::Values(values) => values.to_vec(),
             PlaceholderValues::Wildcard => vec![if is_regex { ".*" } else { "*" }.to_owned()],
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escaped_percent_starts_no_placeholder() {
+    fn escaped_percent_sign_does_not_start_sigma_placeholder() {
         assert_eq!(next_placeholder(r"\%plain%name%"), Some((r"\%plain", "name", "")));
         assert_eq!(next_placeholder(r"\\%name%x"), Some((r"\\", "name", "x")));
         assert_eq!(next_placeholder(r"\\\%name%x"), None);

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn only_oversized_alias_expansions_are_refused() {
+    fn yaml_size_check_rejects_only_oversized_alias_expansions() {
         let ones = vec!["1"; 4_000].join(",");
         let aliases = vec!["*a"; 4_000].join(",");
         assert!(is_refused(&format!("x: &a [{ones}]\ny: [{aliases}]\n")));

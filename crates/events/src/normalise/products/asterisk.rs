@@ -58,11 +58,11 @@ pub(super) fn parse_line(line: &SyslogLine, draft: &mut EventDraft) -> bool {
     if parse_security_event(message, draft).is_some() {
         return true;
     }
-    let is_known = parse_notice(message, draft).is_some();
-    if is_known {
+    let is_recognised = parse_notice(message, draft).is_some();
+    if is_recognised {
         set_time(draft, time);
     }
-    is_known
+    is_recognised
 }
 
 pub(super) fn parse_object(draft: &mut EventDraft) -> bool {

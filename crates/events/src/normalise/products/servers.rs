@@ -19,15 +19,15 @@ pub(super) fn parse_line(line: &SyslogLine, draft: &mut EventDraft) -> bool {
     let program = line.base_program();
     let starts_with_date = matches!(message.as_bytes(), [b'2', b'0', _, _, b'-', ..]);
     let may_be_keycloak = starts_with_date || matches!(message.as_bytes(), [_, _, b':', ..] | [b'W' | b'I' | b'D', ..]);
-    let is_known = (may_be_keycloak || is_keycloak_event(message)) && parse_keycloak(message, draft).is_some()
+    let is_recognised = (may_be_keycloak || is_keycloak_event(message)) && parse_keycloak(message, draft).is_some()
         || starts_with_date && parse_postgres_csv(message, draft).is_some()
         || (starts_with_date || program.starts_with("postgres")) && parse_postgres_line(message, draft).is_some()
         || (starts_with_date || matches!(program, "mysqld" | "mariadbd")) && parse_mysql(message, draft).is_some()
         || line.program.as_deref() == Some("mysql-server_auditing") && parse_mariadb_audit(message, draft).is_some();
-    if is_known && starts_with_date {
+    if is_recognised && starts_with_date {
         set_leading_time(message, draft);
     }
-    is_known
+    is_recognised
 }
 
 /// Reads `DATE TIME ZONE`, `DATE TIME` or one word at the beginning of a message.

@@ -5,7 +5,7 @@ use crate::source::time::ANY_RECEIVED_MS;
 
 /// A row is `MESSAGE => ACTIVITY STATUS USER ADDRESS`, or `# HEADER` for the messages that follow.
 #[test]
-fn refusals_have_outcome_user_and_address() {
+fn parsers_extract_outcome_user_and_address_from_access_denials() {
     let mut header = "";
     let mut mismatches = Vec::new();
     for row in include_str!("refusals.txt").lines() {

@@ -80,7 +80,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn value_count_selects_positional_names() {
+    fn windows_event_value_names_are_selected_by_value_count() {
         let security_names = |event_id, count| positional_names("security", event_id, count).unwrap();
         assert_eq!(security_names(4625, 21)[..6], [&SUBJECT_FIELDS[..], &["TargetUserSid", "TargetUserName"]].concat());
         assert_eq!(security_names(4656, 15)[10], "AccessMask");
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn line_break_in_value_cannot_forge_field() {
+    fn line_break_in_sysmon_value_cannot_forge_field() {
         let command = "cmd /c a\r\nParentImage: C:\\good.exe";
         let message = format!(
             "Process Create:\r\nImage: C:\\cmd.exe\r\nProcessId: 7\r\nUser: \r\nCommandLine: {command}\r\nParentImage: C:\\evil.exe"

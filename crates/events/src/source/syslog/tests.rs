@@ -14,7 +14,7 @@ fn summarise(line: &SyslogLine) -> LineSummary<'_> {
 }
 
 #[test]
-fn rfc_5424_examples_parse() {
+fn syslog_parser_reads_rfc_5424_examples() {
     let line = br#"<165>1 2003-10-11T22:14:15.003Z mymachine.example.com evntslog - ID47 [exampleSDID@32473 iut="3" eventSource="App\"lication"][x@1 a="b"] An application event"#;
     let parsed = parse(line, NOW_MS).unwrap();
     assert_eq!((parsed.facility, parsed.severity), (Some(20), Some(5)));
@@ -26,7 +26,7 @@ fn rfc_5424_examples_parse() {
 }
 
 #[test]
-fn server_formats_parse() {
+fn syslog_parser_reads_server_log_formats() {
     let sent = Some(SENT_MS);
     for (line, expected) in [
         ("<38>Jun 15 02:04:59 h sshd[1]: Failed", (sent, Some("h"), Some("sshd"), "Failed")),
@@ -91,7 +91,7 @@ fn rsyslog_and_syslog_ng_templates_parse_identically() {
 }
 
 #[test]
-fn network_device_formats_parse() {
+fn syslog_parser_reads_network_device_formats() {
     let sent = Some(SENT_MS);
     let built = "%ASA-6-302013: Built";
     for (line, expected) in [
@@ -167,7 +167,7 @@ fn network_device_formats_parse() {
 }
 
 #[test]
-fn invalid_header_part_does_not_affect_others() {
+fn syslog_parser_keeps_valid_parts_of_malformed_header() {
     let sent = Some(SENT_MS);
     for (line, expected) in [
         ("<13>1 2026-13-45T02:04:59Z h p 7 - - x", (None, Some("h"), Some("p"), "x")),
@@ -196,7 +196,7 @@ fn invalid_header_part_does_not_affect_others() {
 }
 
 #[test]
-fn repeated_messages_are_counted() {
+fn syslog_parser_reads_count_of_repeated_message() {
     let line =
         b"<38>Jun 15 02:04:59 h sshd[1]: message repeated 5 times: [ Failed password for root from ::1 port 4 ssh2]";
     let parsed = parse(line, NOW_MS).unwrap();
@@ -223,7 +223,7 @@ fn repeated_messages_are_counted() {
 
 proptest! {
     #[test]
-    fn every_non_blank_line_parses(bytes: Vec<u8>, received_ms: u64) {
+    fn syslog_parser_accepts_every_non_blank_line(bytes: Vec<u8>, received_ms: u64) {
         let is_empty = text::decode_line(&bytes).trim_matches(|c: char| c.is_whitespace() || c == '\0').is_empty();
         prop_assert!(is_empty || parse(&bytes, received_ms).is_ok());
     }

@@ -10,7 +10,7 @@ fn parse(text: &str) -> Option<u64> {
 }
 
 #[test]
-fn common_formats_parse() {
+fn timestamp_parser_reads_common_formats() {
     for text in [
         "2026-06-15T02:04:59.123Z",
         "2026-06-15T04:04:59.1239999+02:00",
@@ -64,7 +64,7 @@ fn common_formats_parse() {
 }
 
 #[test]
-fn magnitude_determines_numeric_unit() {
+fn unit_of_numeric_timestamp_is_inferred_from_magnitude() {
     for (number, expected) in [
         (1_781_489_099.0, Some(SAMPLE_ROUNDED_MS)),
         (1_781_489_099.5, Some(SAMPLE_ROUNDED_MS + 500)),
@@ -85,7 +85,7 @@ fn magnitude_determines_numeric_unit() {
 }
 
 #[test]
-fn invalid_times_return_none() {
+fn timestamp_parser_rejects_invalid_times() {
     for text in [
         "",
         "-",
@@ -109,7 +109,7 @@ fn invalid_times_return_none() {
 }
 
 #[test]
-fn missing_year_is_inferred_from_receipt() {
+fn missing_timestamp_year_is_inferred_from_time_of_receipt() {
     let to_ms = |text: &str| parse(text).unwrap();
     for (text, received, expected) in [
         ("Dec 31 23:59:58", "2027-01-01T00:00:03Z", "2026-12-31T23:59:58Z"),
@@ -124,7 +124,7 @@ fn missing_year_is_inferred_from_receipt() {
 }
 
 #[test]
-fn missing_zone_defaults_to_sender_zone() {
+fn timestamp_without_zone_uses_sender_time_zone() {
     let berlin = TimeZone::get("Europe/Berlin").unwrap();
     let context = TimeContext { received_ms: SAMPLE_MS, zone: Some(&berlin) };
     assert_eq!(parse_text("2026-06-15 04:04:59", context), Some(SAMPLE_ROUNDED_MS));
@@ -136,7 +136,7 @@ fn missing_zone_defaults_to_sender_zone() {
 }
 
 #[test]
-fn prefix_parser_returns_rest_of_line() {
+fn parsing_leading_timestamp_returns_rest_of_line() {
     for (line, ms, rest) in [
         ("Jun 15 02:04:59 h sshd[1]: x", SAMPLE_ROUNDED_MS, " h sshd[1]: x"),
         ("Jun 15 2026 02:04:59: %ASA-6-1: x", SAMPLE_ROUNDED_MS, ": %ASA-6-1: x"),
@@ -162,14 +162,14 @@ fn prefix_parser_returns_rest_of_line() {
 
 proptest! {
     #[test]
-    fn formatted_times_round_trip(ms in EARLIEST_MS..4_102_444_800_000) {
+    fn formatted_timestamps_parse_back_to_same_time(ms in EARLIEST_MS..4_102_444_800_000) {
         let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap();
         prop_assert_eq!(parse(&time.to_string()), Some(ms));
         let local = time.to_zoned_datetime(TimeZone::UTC).strftime("%a %b %e %H:%M:%S.%3f UTC %Y").to_string();
         prop_assert_eq!(parse(&local), Some(ms), "{}", local);
     }
     #[test]
-    fn arbitrary_texts_never_panic(text in "\\PC{0,40}|[0-9:. TZa-z/+-]{0,40}", received_ms: u64) {
+    fn timestamp_parser_never_panics_on_arbitrary_text(text in "\\PC{0,40}|[0-9:. TZa-z/+-]{0,40}", received_ms: u64) {
         parse_text(&text, received_ms.into());
         if let Some((_, rest)) = parse_prefix(&text, received_ms.into()) {
             prop_assert!(text.ends_with(rest));

@@ -47,14 +47,14 @@ fn retired_field_keeps_category_until_reclassified() {
     let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
     acme.alter_table(TableChange::RetireField("card".into()));
     acme.classify(&[("*", "traffic")]);
-    acme.plane.machine.reload().unwrap();
+    acme.control_fixture.machine.reload().unwrap();
     assert_eq!(acme.control().category(ACME, acme.calls_table(), CARD), "payment");
     acme.classify(&[("card", "contact")]);
     assert_eq!(acme.control().category(ACME, acme.calls_table(), CARD), "contact");
 }
 
 #[test]
-fn entry_with_old_field_name_is_rejected() {
+fn categories_entry_with_old_field_name_is_rejected() {
     let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
     acme.alter_table(rename_card());
     let stale = put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")]);
@@ -70,7 +70,7 @@ fn recreated_table_leaves_new_fields_unclassified() {
 }
 
 #[test]
-fn missing_category_history_fails_closed() {
+fn retired_field_without_history_ignores_wildcard_category() {
     let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
     let calls = acme.calls_table();
     acme.alter_table(TableChange::RetireField("card".into()));
@@ -85,13 +85,18 @@ fn missing_category_history_fails_closed() {
 }
 
 #[test]
-fn restore_applies_latest_categories_to_old_names() {
+fn cluster_restore_applies_latest_categories_to_old_field_names() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     acme.classify(&[("*", "traffic")]);
     let mut restored = ControlState::clone(&acme.control());
     acme.alter_table(rename_card());
     acme.classify(&[("*", "traffic"), ("pan", "payment")]);
     acme.recreate_table(&["card"]);
-    relabel::carry_over(&mut restored, &mut StateView::new(acme.plane.machine.read_store()), &acme.control(), NOW_MS);
+    relabel::carry_over(
+        &mut restored,
+        &mut StateView::new(acme.control_fixture.machine.read_store()),
+        &acme.control(),
+        NOW_MS,
+    );
     assert_eq!(["number", "card"].map(|field| category(&restored, "calls", field)), ["traffic", "payment"]);
 }

@@ -162,11 +162,11 @@ impl Executor<'_> {
                 let change: Change = decode_row(&row)?;
                 count += 1;
                 size_bytes += row.len();
-                let is_tenants = change.header.tenant == tenant;
-                if size_bytes > MISSED_BYTES_MAX || is_tenants && change.body().is_none() {
+                let belongs_to_tenant = change.header.tenant == tenant;
+                if size_bytes > MISSED_BYTES_MAX || belongs_to_tenant && change.body().is_none() {
                     return Ok(None);
                 }
-                missed.extend(is_tenants.then_some(change));
+                missed.extend(belongs_to_tenant.then_some(change));
             }
             if count != last - source_vector.get(origin) {
                 return Ok(None);
@@ -254,7 +254,7 @@ impl Executor<'_> {
         let changed: BTreeSet<(TableId, &str)> =
             missed.iter().flat_map(change_ops).map(|op| (op.table, op.key.as_str())).collect();
         for (table, key) in changed {
-            let prefix = keys::versions(tenant, table, key);
+            let prefix = keys::versions_prefix(tenant, table, key);
             if !chunk.covers(&prefix) {
                 continue;
             }

@@ -34,7 +34,7 @@ impl Executor<'_> {
     /// Erases the next rows, and returns the role after that.
     pub(super) fn erase_next_batch(&mut self, tenant: TenantId, role: &RegionRole) -> io::Result<RegionRole> {
         match role {
-            _ if self.machine.has_defect(defects::LEAVER_SUPPLIED) => Ok(RegionRole::Left),
+            _ if self.machine.has_defect(defects::CONTENT_SENT_TO_FORMER_REGION) => Ok(RegionRole::Left),
             RegionRole::Erasing(from) => self.remove_records(tenant, from),
             RegionRole::Withholding(from) => self.withhold_changes(tenant, from),
             // The new role keeps content out, so the rows behind a cursor stay gone.
@@ -90,7 +90,7 @@ impl Executor<'_> {
             size_bytes += row.len();
             self.machine.erased_bytes.fetch_add(row.len() as u64, Relaxed);
             let next = (rows.len() + 1 >= CHUNK_ROWS_MAX
-                || size_bytes >= CHUNKS_PER_STEP * self.machine.sizes.chunk_bytes)
+                || size_bytes >= CHUNKS_PER_STEP * self.machine.chunk_sizes.chunk_bytes)
                 .then(|| next_key(&key));
             rows.push((key, row));
             if next.is_some() {

@@ -23,7 +23,7 @@ impl DataMachine {
         let mut chunks = Vec::new();
         let mut size_bytes = 0;
         let mut next = Some(cursor);
-        while let Some(cursor) = next.filter(|_| size_bytes < RESPONSE_SIZE_FACTOR * self.sizes.chunk_bytes)
+        while let Some(cursor) = next.filter(|_| size_bytes < RESPONSE_SIZE_FACTOR * self.chunk_sizes.chunk_bytes)
             && chunks.len() < RESPONSE_CHUNKS_MAX
             && let Some(chunk) = self.tenant_chunk(tenant, &cursor)?
         {
@@ -61,7 +61,7 @@ impl DataMachine {
             return Ok(None);
         }
         let (mut rows, mut end) = self.scan_chunk_rows(&reader, keyspace, &cursor.key, last)?;
-        let chunk_bytes = self.sizes.chunk_bytes;
+        let chunk_bytes = self.chunk_sizes.chunk_bytes;
         let mut last_field = ALL_FIELDS.1;
         let is_large = rows.first().is_some_and(|(_, row)| row.len() > chunk_bytes);
         // A large record is sent alone, a range of its fields at a time. It may have become small since, or be gone.

@@ -101,7 +101,7 @@ mod tests {
     use transport::CertificateAuthority;
 
     #[test]
-    fn signature_matches_only_issuing_authority() {
+    fn certificate_signature_matches_only_its_issuing_authority() {
         let entropy = SystemEntropy;
         let now_ms = 400 * DAY_MS;
         let [authority, same_name, other] = ["mesh", "mesh", "other"]
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn verify_checks_hostname_expiry_and_issuer() {
+    fn certificate_verification_covers_hostname_expiry_and_issuer() {
         let folder = tempfile::tempdir().unwrap();
         let now_ms = 400 * DAY_MS;
         let [authority, other] =

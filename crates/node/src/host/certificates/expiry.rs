@@ -53,7 +53,7 @@ pub(super) struct CertificateExpiry {
     pub expires_ms: Option<u64>,
     pub renewer: Renewer,
     /// The operator's next step.
-    pub next: String,
+    pub next_step: String,
 }
 
 /// Returns the expiries of the link's certificate, the API's, and the authority that expires first. `is_cross_signed`
@@ -64,7 +64,7 @@ pub(super) fn node_expiries(files: &CertificateFiles, trust: &Trust, is_cross_si
         let pem = files.read_certificate(usage).unwrap_or_default();
         let path = files.configured_paths(usage).0;
         let expiry = CertificateExpiry::external(usage_name(usage), path, &pem);
-        let (renewer, next) = match classify_issuer(&pem, usage, &configured, trust) {
+        let (renewer, next_step) = match classify_issuer(&pem, usage, &configured, trust) {
             CertificateIssuer::Foreign => return expiry,
             _ if trust.online.is_empty() => (Renewer::Operator, ADVICE_RENEW),
             CertificateIssuer::Offline if usage == CertificateUse::Api && !is_cross_signed => {
@@ -72,7 +72,7 @@ pub(super) fn node_expiries(files: &CertificateFiles, trust: &Trust, is_cross_si
             }
             _ => (Renewer::Node, "holdfast cluster certificates, and see the node's log"),
         };
-        CertificateExpiry { renewer, next: next.into(), ..expiry }
+        CertificateExpiry { renewer, next_step: next_step.into(), ..expiry }
     };
     let trusted = files.trusted_roots_pem(trust).unwrap_or_default();
     let path = &files.tls.authority;
@@ -82,7 +82,7 @@ pub(super) fn node_expiries(files: &CertificateFiles, trust: &Trust, is_cross_si
     if first_to_expire.is_some_and(|root| authority_cluster(&root.certificate).is_some()) {
         authority = CertificateExpiry {
             renewer: Renewer::OperatorAndClients,
-            next: ADVICE_REPLACE_AUTHORITY.into(),
+            next_step: ADVICE_REPLACE_AUTHORITY.into(),
             ..authority
         };
     }
@@ -93,7 +93,7 @@ pub(super) fn node_expiries(files: &CertificateFiles, trust: &Trust, is_cross_si
 pub(super) fn hostname_finding(files: &CertificateFiles, trust: &Trust, host: &Host) -> Option<CertificateFinding> {
     let usage = CertificateUse::Api;
     let pem = files.read_certificate(CertificateUse::Api).ok()?;
-    let next = match classify_issuer(&pem, usage, &files.configured_roots(), trust) {
+    let next_step = match classify_issuer(&pem, usage, &files.configured_roots(), trust) {
         CertificateIssuer::Online(_) => return None,
         CertificateIssuer::Offline if trust.online.is_empty() => {
             format!("holdfast cluster adopt, and then {ADVICE_SIGN}")
@@ -101,7 +101,7 @@ pub(super) fn hostname_finding(files: &CertificateFiles, trust: &Trust, host: &H
         CertificateIssuer::Offline => ADVICE_SIGN.into(),
         CertificateIssuer::Retired | CertificateIssuer::Foreign => "get one with this name from its CA".into(),
     };
-    Some((Warning, format!("the api certificate does not name {host}, so clients refuse the node there"), next))
+    Some((Warning, format!("the api certificate does not name {host}, so clients refuse the node there"), next_step))
 }
 
 /// Returns the expiries of the pipeline's files, except those for which `is_renewed` holds.
@@ -147,12 +147,12 @@ impl CertificateExpiry {
             path: path.into(),
             expires_ms: pem_expires_ms(pem),
             renewer: if is_short_lived { Renewer::AcmeClient } else { Renewer::Operator },
-            next: format!("get a new one from its CA, and replace {}", path.display()),
+            next_step: format!("get a new one from its CA, and replace {}", path.display()),
         }
     }
 
     fn with_restart_advice(self) -> Self {
-        Self { next: format!("{}; then restart the node", self.next), ..self }
+        Self { next_step: format!("{}; then restart the node", self.next_step), ..self }
     }
 
     pub(super) fn warning(&self, now_ms: u64) -> Option<String> {
@@ -176,7 +176,7 @@ impl CertificateExpiry {
         let remaining_ms = self.expires_ms.unwrap_or(0).saturating_sub(now_ms);
         let warning =
             self.warning(now_ms).filter(|_| self.renewer != Renewer::AcmeClient || remaining_ms < WARN_OVERDUE_MS)?;
-        Some((level_for(remaining_ms), format!("the {} certificate {warning}", self.purpose), self.next.clone()))
+        Some((level_for(remaining_ms), format!("the {} certificate {warning}", self.purpose), self.next_step.clone()))
     }
 }
 
@@ -243,7 +243,7 @@ impl OfflineTrustGap {
             path,
             expires_ms,
             renewer: Renewer::Operator,
-            next: ADVICE_SIGN.into(),
+            next_step: ADVICE_SIGN.into(),
         })
     }
 
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn only_manual_renewals_warn_two_months_ahead() {
+    fn only_manually_renewed_certificates_warn_two_months_before_expiry() {
         let folder = tempfile::tempdir().unwrap();
         let [offline, online] =
             [(); 2].map(|()| CertificateAuthority::create_offline("mesh", NOW_MS, &SystemEntropy).unwrap());

@@ -148,7 +148,7 @@ mod tests {
     use transport::CertificateAuthority;
 
     #[test]
-    fn renewed_certificate_yields_to_newer_configured_one() {
+    fn newer_configured_certificate_is_preferred_over_renewed_certificate() {
         let folder = tempfile::tempdir().unwrap();
         let now_ms = 400 * DAY_MS;
         let usage = CertificateUse::Api;

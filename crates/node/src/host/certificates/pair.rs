@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 /// A certificate and its key. The operator replaces the two files one after the other.
-pub(super) struct WatchedPair {
+pub(super) struct WatchedKeyPair {
     files: [PathBuf; 2],
     versions: [Option<(u64, SystemTime, u64)>; 2],
     /// Whether the files changed and are not in use yet.
     is_pending: bool,
 }
 
-impl WatchedPair {
+impl WatchedKeyPair {
     pub(super) fn new((certificate, key): (&Path, &Path)) -> Self {
         let files = [certificate.to_owned(), key.to_owned()];
         Self { versions: file_versions(&files), files, is_pending: false }
@@ -56,14 +56,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pair_reloads_once_both_files_match() {
+    fn certificate_is_reloaded_once_it_matches_the_key_file() {
         let folder = tempfile::tempdir().unwrap();
         let certificate = folder.path().join("api.pem");
         let key = folder.path().join("api.key");
         let write = |path: &Path, text: &str| std::fs::write(path, text).unwrap();
         write(&certificate, "1");
         write(&key, "1");
-        let mut pair = WatchedPair::new((&certificate, &key));
+        let mut pair = WatchedKeyPair::new((&certificate, &key));
         let check_match = || {
             let is_match = std::fs::read(&certificate)? == std::fs::read(&key)?;
             anyhow::ensure!(is_match, "certificate and key do not match");

@@ -5,7 +5,7 @@
 //! node, and works after the certificate has expired.
 
 use super::files::{CertificateFiles, admission_policy, classify_issuer, usage_name};
-use super::pair::WatchedPair;
+use super::pair::WatchedKeyPair;
 use super::server::{ApiCertificate, certificate_matches_host};
 use anyhow::{Context, ensure};
 use machine::control::ControlState;
@@ -38,7 +38,7 @@ pub(super) struct CertificateRenewal {
     link: Arc<QuicLink>,
     api: Arc<ApiCertificate>,
     files: CertificateFiles,
-    pairs: Vec<(CertificateUse, WatchedPair)>,
+    pairs: Vec<(CertificateUse, WatchedKeyPair)>,
     /// The authorities in the configuration at the start.
     roots: Vec<RootCertificate>,
     link_in_use: IssuedCertificate,
@@ -46,7 +46,7 @@ pub(super) struct CertificateRenewal {
 }
 
 /// Returns whether the online authority shall replace a certificate now.
-fn is_due(
+fn is_renewal_due(
     trust: &Trust,
     usage: CertificateUse,
     signed_by: CertificateIssuer,
@@ -77,7 +77,7 @@ impl CertificateRenewal {
         api: Arc<ApiCertificate>,
         files: CertificateFiles,
     ) -> anyhow::Result<Self> {
-        let pairs = USES.map(|usage| (usage, WatchedPair::new(files.configured_paths(usage)))).into();
+        let pairs = USES.map(|usage| (usage, WatchedKeyPair::new(files.configured_paths(usage)))).into();
         let link_in_use = files.read_with_key(CertificateUse::Link)?;
         let api_in_use = files.read_with_key(CertificateUse::Api)?;
         let roots = files.configured_roots();
@@ -199,7 +199,7 @@ impl CertificateRenewal {
         }
         let cross_certificate =
             topology::trust::cross_certificate(trust, &control).filter(|_| usage == CertificateUse::Api);
-        let is_due = is_due(trust, usage, signed_by, cross_certificate.is_some(), info, now_ms);
+        let is_due = is_renewal_due(trust, usage, signed_by, cross_certificate.is_some(), info, now_ms);
         let should_renew = match usage {
             // Peers would refuse the online authority's signature for another key.
             CertificateUse::Link => trust.pinned_keys.get(&member.id) == Some(&info.key) && is_due,
@@ -243,7 +243,7 @@ impl CertificateRenewal {
             CertificateIssuer::Foreign => false,
         };
         let is_usable = || {
-            !is_due(trust, usage, CertificateIssuer::Offline, is_cross_signed, validity, now_ms)
+            !is_renewal_due(trust, usage, CertificateIssuer::Offline, is_cross_signed, validity, now_ms)
                 && classify_issuer(pem, usage, &self.roots, trust) == CertificateIssuer::Offline
                 && CertificateDer::from_pem_slice(pem.as_bytes())
                     .is_ok_and(|certificate| certificate_matches_host(&certificate, host))
@@ -267,12 +267,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn renewal_time_depends_on_issuer() {
+    fn certificate_renewal_time_depends_on_issuer() {
         let trust = Trust::default();
         let online = CertificateIssuer::Online([0; 32]);
         let validity = CertificateInfo { key: [0; 32], not_before_ms: 10 * DAY_MS, not_after_ms: 100 * DAY_MS };
         let due = |usage, signed_by, days: [u64; 2]| {
-            days.map(|day| is_due(&trust, usage, signed_by, false, validity, day * DAY_MS))
+            days.map(|day| is_renewal_due(&trust, usage, signed_by, false, validity, day * DAY_MS))
         };
         for usage in USES {
             assert_eq!(due(usage, online, [85, 86]), [false, true]);
@@ -287,7 +287,7 @@ mod tests {
         assert_eq!(due(CertificateUse::Link, CertificateIssuer::Offline, [55, 56]), [false, true]);
         assert_eq!(due(CertificateUse::Api, CertificateIssuer::Offline, [99, 100]), [false, true]);
         assert!(
-            is_due(&trust, CertificateUse::Api, CertificateIssuer::Offline, true, validity, 56 * DAY_MS),
+            is_renewal_due(&trust, CertificateUse::Api, CertificateIssuer::Offline, true, validity, 56 * DAY_MS),
             "cross-signed"
         );
     }

@@ -45,8 +45,8 @@ struct WatcherState {
     /// The purposes that have a metric, and whether each has a warning.
     reported: Vec<(String, bool)>,
     /// The entries that wait for the audit log.
-    renewals: Vec<AuditDraft>,
-    warnings: Vec<AuditDraft>,
+    renewal_audit_queue: Vec<AuditDraft>,
+    warning_audit_queue: Vec<AuditDraft>,
 }
 
 impl CertificateWatcher {
@@ -66,7 +66,14 @@ impl CertificateWatcher {
             CertificateFiles::new(config),
         )?;
         let (reported, renewals, warnings) = Default::default();
-        let state = Mutex::new(WatcherState { renewal, checked_ms: 0, warned_ms: 0, reported, renewals, warnings });
+        let state = Mutex::new(WatcherState {
+            renewal,
+            checked_ms: 0,
+            warned_ms: 0,
+            reported,
+            renewal_audit_queue: renewals,
+            warning_audit_queue: warnings,
+        });
         let files = CertificateFiles::new(config);
         let pipeline = OnceLock::new();
         let polled_ms = AtomicU64::new(0);
@@ -125,7 +132,7 @@ impl CertificateWatcher {
 
     fn poll_locked(&self, state: &mut WatcherState) {
         let now_ms = self.node().world.clock.wall_ms();
-        let is_replaced = state.renewal.poll(&mut state.renewals);
+        let is_replaced = state.renewal.poll(&mut state.renewal_audit_queue);
         if self.pipeline.get().is_some() && (is_replaced || now_ms.abs_diff(state.checked_ms) >= CHECK_INTERVAL_MS) {
             self.report_expiries(state, is_replaced, now_ms);
         }
@@ -151,12 +158,12 @@ impl CertificateWatcher {
         if is_replaced || reported != state.reported || now_ms.abs_diff(state.warned_ms) >= WARN_INTERVAL_MS {
             let warn = |expiry: &CertificateExpiry| {
                 let warning = expiry.warning(now_ms)?;
-                let CertificateExpiry { purpose, path, next, .. } = expiry;
+                let CertificateExpiry { purpose, path, next_step: next, .. } = expiry;
                 tracing::warn!(purpose, path = %path.display(), next, "the certificate {warning}");
                 let refused = Some(format!("{warning}: {next}"));
                 Some(AuditDraft { refused, ..certificate_draft(node, audit::Action::CertificateExpiring, purpose) })
             };
-            state.warnings = expiries.iter().filter_map(warn).collect();
+            state.warning_audit_queue = expiries.iter().filter_map(warn).collect();
             state.warned_ms = now_ms;
         }
         state.reported = reported;
@@ -197,7 +204,7 @@ impl CertificateWatcher {
     async fn flush_audit(&self) {
         let node = self.node();
         let queues: [fn(&mut WatcherState) -> &mut Vec<AuditDraft>; 2] =
-            [|state| &mut state.renewals, |state| &mut state.warnings];
+            [|state| &mut state.renewal_audit_queue, |state| &mut state.warning_audit_queue];
         for queue in queues {
             loop {
                 let Some(draft) = queue(&mut self.state.lock()).pop() else { break };

@@ -18,7 +18,7 @@ impl BucketFixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn quota_counts_stored_and_in_flight_bytes() {
+async fn storage_quota_includes_stored_recordings_and_running_uploads() {
     let fixture = BucketFixture::start(2, BucketSettings::default()).await;
     fixture.put(object_named("a"), &[1; 4_000]).await;
     fixture
@@ -55,7 +55,7 @@ async fn quota_counts_stored_and_in_flight_bytes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn erasure_covers_subjects_added_later() {
+async fn erasure_deletes_recordings_whose_data_subject_was_added_later() {
     let fixture = BucketFixture::start(2, lockable_bucket()).await;
     let from = fixture.open_bucket(0, Action::RecordRead).await;
     let to = fixture.open_bucket(0, Action::RecordWrite).await;
@@ -137,7 +137,7 @@ async fn lifecycle_rules_purge_unlocked_versions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn key_rotation_rewraps_every_row() {
+async fn tenant_key_rotation_rewraps_every_recording() {
     let fixture = BucketFixture::start(2, lockable_bucket()).await;
     for number in 0..70 {
         fixture.put(fixture.locked_object(&number.to_string(), MINUTE), &[number]).await;
@@ -174,7 +174,7 @@ async fn key_rotation_rewraps_every_row() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recording_without_key_is_unavailable() {
+async fn recording_with_missing_encryption_key_is_unavailable() {
     let fixture = BucketFixture::start(2, BucketSettings::default()).await;
     let mut version = fixture.put(object_named("a"), b"x").await;
     let VersionBody::Content(Content { layout: Layout::Whole(blob), .. }) = &mut version.body else {
@@ -212,7 +212,7 @@ async fn later_deletion_wins_over_concurrent_upload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lock_search_resumes_and_locked_bucket_is_restorable() {
+async fn object_lock_scan_resumes_and_dropped_locked_bucket_stays_restorable() {
     use store::retention::RecordingBuckets as _;
     let fixture = BucketFixture::start(3, lockable_bucket()).await;
     let marker = Version { body: VersionBody::Marker, ..fixture.put(object_named("a"), b"x").await };

@@ -56,7 +56,7 @@ impl ObjectTier for MemoryTier {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offloaded_objects_obey_restrictions_erasure_and_retention() {
+async fn recordings_in_object_storage_obey_restrictions_erasure_and_retention() {
     let fixture = BucketFixture::start(2, lockable_bucket()).await;
     let store = Arc::new(MemoryTier::default());
     let objects = || store.0.lock().len();
@@ -85,9 +85,9 @@ async fn offloaded_objects_obey_restrictions_erasure_and_retention() {
     let has_moved = || fixture.files[0].contents().iter().all(|(_, bytes)| bytes.is_empty());
     wait_for("both have moved", async || (objects() == 2 && has_moved()).then_some(())).await;
 
-    fixture.take_step(&admin, json!({"step": "restrict"})).await;
+    fixture.run_subject_step(&admin, json!({"step": "restrict"})).await;
     assert_restricted(fixture.get(0, "call").await);
-    fixture.take_step(&admin, json!({"step": "lift"})).await;
+    fixture.run_subject_step(&admin, json!({"step": "lift"})).await;
     assert_eq!(fixture.get(0, "call").await.unwrap(), b"one");
 
     let erasure = NewErasure { subjects: vec!["c-9".into()], ..NewErasure::default() };

@@ -14,11 +14,11 @@ impl BucketFixture {
         let admin = self.log_in_admin("tia", self.tenant, Role::TenantAdmin).await;
         let request = serde_json::from_value(json!({"id": "ticket", "right": "restriction", "owner": "ann"})).unwrap();
         self.nodes[0].topics.subjects.open(&admin, request).await.unwrap();
-        self.take_step(&self.agents[0], json!({"step": "add", "records": {AUDIO: [name]}})).await;
+        self.run_subject_step(&self.agents[0], json!({"step": "add", "records": {AUDIO: [name]}})).await;
         admin
     }
 
-    pub(super) async fn take_step(&self, requester: &Requester, step: Value) {
+    pub(super) async fn run_subject_step(&self, requester: &Requester, step: Value) {
         self.nodes[0]
             .topics
             .subjects
@@ -60,7 +60,7 @@ impl BucketFixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restriction_blocks_writes_and_hides_metadata() {
+async fn restricted_recording_rejects_writes_and_hides_its_metadata() {
     for settings in [BucketSettings::default(), lockable_bucket()] {
         let fixture = BucketFixture::start(1, settings).await;
         let mut object = with_subject("c-9", object_named("call"));
@@ -69,7 +69,7 @@ async fn restriction_blocks_writes_and_hides_metadata() {
         let admin = fixture.open_subject_request("call").await;
         let recordings = fixture.recordings(0);
         let requester = &fixture.agents[0];
-        fixture.take_step(&admin, json!({"step": "restrict"})).await;
+        fixture.run_subject_step(&admin, json!({"step": "restrict"})).await;
         assert_restricted(fixture.overwrite(0, "call").await);
         assert_restricted(
             recordings.delete_object(requester, &fixture.open_bucket(0, Action::RecordDelete).await, "call").await,
@@ -90,14 +90,14 @@ async fn restriction_blocks_writes_and_hides_metadata() {
                 .is_empty()
         );
         fixture.overwrite(0, "other").await.unwrap();
-        fixture.take_step(&admin, json!({"step": "lift"})).await;
+        fixture.run_subject_step(&admin, json!({"step": "lift"})).await;
         assert_eq!(fixture.get(0, "call").await.unwrap(), b"one");
         fixture.stop().await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_write_takes_effect_when_restriction_lifts() {
+async fn write_racing_with_recording_restriction_applies_once_it_is_lifted() {
     for deletes in [false, true] {
         let fixture = BucketFixture::start(3, BucketSettings::default()).await;
         fixture.put(object_named("call"), b"one").await;
@@ -105,7 +105,7 @@ async fn concurrent_write_takes_effect_when_restriction_lifts() {
         fixture.wait_for_files(1).await;
         fixture.network.partition(&[NodeId::new(1), NodeId::new(3)], &[NodeId::new(2)]);
         fixture.propose_control(ControlCommand::Audit(draft())).await;
-        fixture.take_step(&admin, json!({"step": "restrict"})).await;
+        fixture.run_subject_step(&admin, json!({"step": "restrict"})).await;
         sleep(MINUTE / 60).await;
         if deletes {
             fixture
@@ -120,7 +120,7 @@ async fn concurrent_write_takes_effect_when_restriction_lifts() {
         fixture.network.heal_all();
         sleep(2 * MINUTE).await;
         fixture.wait_for_files(if deletes { 1 } else { 2 }).await;
-        fixture.take_step(&admin, json!({"step": "lift"})).await;
+        fixture.run_subject_step(&admin, json!({"step": "lift"})).await;
         sleep(62 * MINUTE).await;
         fixture.wait_for_files(usize::from(!deletes)).await;
         fixture.stop().await;
@@ -128,7 +128,7 @@ async fn concurrent_write_takes_effect_when_restriction_lifts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restriction_or_erasure_aborts_download() {
+async fn restricting_or_erasing_recording_aborts_its_download() {
     for step in ["restrict", "erase"] {
         let fixture = BucketFixture::start(1, BucketSettings::default()).await;
         let version = fixture.put(object_named("call"), &vec![7; 4 << 20]).await;
@@ -137,7 +137,7 @@ async fn restriction_or_erasure_aborts_download() {
         let mut download =
             fixture.recordings(0).listen(&fixture.agents[0], &bucket, &version, 0..4 << 20, "api").await.unwrap();
         download.try_next().await.unwrap();
-        fixture.take_step(&admin, json!({"step": step})).await;
+        fixture.run_subject_step(&admin, json!({"step": step})).await;
         assert!(download.try_next().await.is_err(), "{step}");
         fixture.stop().await;
     }
@@ -154,13 +154,13 @@ async fn moved_recording_keeps_subjects_readers_and_restrictions() {
     assert!(readers.iter().any(|reader| reader.route == "listen" && reader.account == "ann"), "{readers:?}");
     let third = fixture.move_in_parts(&second, object_named("third")).await;
     assert!(third.content().unwrap().metadata.subjects().eq(["c-1", "c-9"]));
-    fixture.take_step(&admin, json!({"step": "restrict"})).await;
+    fixture.run_subject_step(&admin, json!({"step": "restrict"})).await;
     assert_restricted(fixture.get(0, "third").await);
     fixture.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn restricted_upload_cannot_complete_or_abort() {
+async fn restricted_multipart_upload_cannot_be_completed_or_aborted() {
     let fixture = BucketFixture::start(1, BucketSettings::default()).await;
     fixture.put(object_named("call"), b"one").await;
     let recordings = fixture.recordings(0);
@@ -176,8 +176,8 @@ async fn restricted_upload_cannot_complete_or_abort() {
         .unwrap();
     let admin = fixture.open_subject_request("call").await;
     let id = upload.id.to_string();
-    fixture.take_step(requester, json!({"step": "find", "values": ["ann@example.com"]})).await;
-    fixture.take_step(&admin, json!({"step": "restrict"})).await;
+    fixture.run_subject_step(requester, json!({"step": "find", "values": ["ann@example.com"]})).await;
+    fixture.run_subject_step(&admin, json!({"step": "restrict"})).await;
     let complete = async || {
         let bucket = fixture.open_bucket(0, Action::RecordWrite).await;
         let completion = recordings.prepare_completion(&bucket, "open", &id, &[(1, hex::encode(part.md5))]).await?;
@@ -187,7 +187,7 @@ async fn restricted_upload_cannot_complete_or_abort() {
     assert_restricted(
         recordings.abort_upload(requester, &fixture.open_bucket(0, Action::RecordWrite).await, "open", &id).await,
     );
-    fixture.take_step(&admin, json!({"step": "lift"})).await;
+    fixture.run_subject_step(&admin, json!({"step": "lift"})).await;
     complete().await.unwrap();
     fixture.stop().await;
 }

@@ -28,7 +28,7 @@ fn header_names(notification: &Notification) -> Vec<String> {
 }
 
 #[test]
-fn subject_cannot_inject_header() {
+fn mail_subject_cannot_inject_header() {
     let expected = header_names(&sample_notification("plain", "k"));
     assert!(expected.contains(&"Message-ID".to_owned()) && expected.contains(&"Auto-Submitted".to_owned()));
     for malicious in
@@ -40,7 +40,7 @@ fn subject_cannot_inject_header() {
 }
 
 #[test]
-fn page_without_addresses_skips_default_recipients() {
+fn mail_sink_does_not_page_default_recipients() {
     let config = SmtpConfig {
         host: "localhost".to_owned(),
         port: 25,
@@ -64,13 +64,13 @@ fn page_without_addresses_skips_default_recipients() {
 }
 
 #[test]
-fn address_with_line_break_is_invalid() {
+fn mail_address_with_line_break_is_invalid() {
     assert!("ann@example.org\r\nRCPT TO:<eve@example.org>".parse::<Mailbox>().is_err());
     assert!("ann@example.org>\r\nDATA".parse::<Mailbox>().is_err());
 }
 
 #[test]
-fn message_id_depends_only_on_key() {
+fn mail_message_id_depends_only_on_notification_key() {
     let id = |key: &str| {
         let from: Mailbox = "soc@example.org".parse().unwrap();
         let mail = build_message(&sample_notification("s", key), &from, std::slice::from_ref(&from)).unwrap();
@@ -83,7 +83,7 @@ fn message_id_depends_only_on_key() {
 
 proptest! {
     #[test]
-    fn arbitrary_subject_and_key_inject_no_headers(subject in "(?s).{0,300}", key in "(?s).{0,100}") {
+    fn arbitrary_subject_and_key_cannot_inject_mail_headers(subject in "(?s).{0,300}", key in "(?s).{0,100}") {
         prop_assert_eq!(header_names(&sample_notification(&subject, &key)), header_names(&sample_notification("plain", "k")));
     }
 }

@@ -36,7 +36,7 @@ impl WebhookFormat {
     /// notable changes of an incident.
     pub(super) fn should_send(self, notification: &Notification) -> bool {
         let is_routine = |details: Value| {
-            !is_notable(&details) && (self != Self::Pagerduty || ended_keys(&details).next().is_none())
+            !is_notable(&details) && (self != Self::Pagerduty || extra_keys_to_resolve(&details).next().is_none())
         };
         self == Self::Holdfast
             || notification.topic != Topic::Incident
@@ -52,7 +52,8 @@ impl WebhookFormat {
         let Ok(severity) = Severity::deserialize(&details["unmapped"]["alarm_severity"]) else { return false };
         let matches_topic = |topic| filter.matches(&Notification { topic, severity, ..notification.clone() });
         matches_topic(Topic::Incident)
-            || matches_topic(Topic::Page) && paged_steps(&details).chain(ended_keys(&details)).next().is_some()
+            || matches_topic(Topic::Page)
+                && paged_step_keys(&details).chain(extra_keys_to_resolve(&details)).next().is_some()
     }
 
     /// Returns the bodies of a notification's requests.
@@ -71,13 +72,13 @@ impl WebhookFormat {
                     .map(|page| pagerduty_event(&page, routing_key).to_string());
                 let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
                 let resolve = |key| json!({ "routing_key": routing_key, "event_action": "resolve", "dedup_key": key });
-                let ended = ended_keys(&details).map(|key| resolve(key).to_string());
+                let ended = extra_keys_to_resolve(&details).map(|key| resolve(key).to_string());
                 let event = pagerduty_event(notification, routing_key);
                 // A sink may get this notification only so that it resolves other keys. It must then not trigger the
                 // incident itself.
-                let is_wanted =
+                let is_notable_for_sink =
                     is_notable(&details) && (event["event_action"] != "trigger" || filter.matches(notification));
-                let is_sent = is_wanted || ended_keys(&details).next().is_none();
+                let is_sent = is_notable_for_sink || extra_keys_to_resolve(&details).next().is_none();
                 repeat_for_steps(notification, event)
                     .into_iter()
                     .filter(|_| is_sent)
@@ -185,8 +186,8 @@ fn repeat_for_steps(notification: &Notification, mut event: Value) -> Vec<String
     let mut events = vec![event.to_string()];
     if event["event_action"] != "trigger" {
         let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
-        let own_key = event["dedup_key"].take();
-        for key in paged_steps(&details).filter(|key| **key != own_key) {
+        let incident_key = event["dedup_key"].take();
+        for key in paged_step_keys(&details).filter(|key| **key != incident_key) {
             event["dedup_key"] = key.clone();
             events.push(event.to_string());
         }
@@ -212,12 +213,12 @@ fn combined_pages(notification: &Notification) -> Vec<Notification> {
     others.filter_map(page).collect()
 }
 
-fn paged_steps(details: &Value) -> impl Iterator<Item = &Value> {
+fn paged_step_keys(details: &Value) -> impl Iterator<Item = &Value> {
     details["unmapped"]["paged_steps"].as_array().into_iter().flatten()
 }
 
 /// Returns the keys that a change of an incident resolves beside the incident's own.
-fn ended_keys(details: &Value) -> impl Iterator<Item = &Value> {
+fn extra_keys_to_resolve(details: &Value) -> impl Iterator<Item = &Value> {
     details["unmapped"]["ended_keys"].as_array().into_iter().flatten()
 }
 
@@ -328,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn message_includes_tenants_and_event_text() {
+    fn slack_and_pagerduty_messages_include_tenants_and_event_text() {
         let tenant = |name: &str| json!({"name": TENANT_FIELD, "value": name});
         let events = json!([{"data": {"text": "drop.txt:1: is no list"}}]);
         let body = json!({"observables": [tenant("bolt"), tenant("core")], "unmapped": {"events": events}});
@@ -360,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn incident_lifecycle_uses_one_dedup_key() {
+    fn pagerduty_events_of_one_incident_share_dedup_key() {
         for (topic, key, body, action) in [
             (Topic::Incident, "incident/7/a", json!({"status_id": 1}), "trigger"),
             (Topic::Page, "page/b", json!({"incident": "7", "round": 1, "step": 1}), "trigger"),
@@ -374,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn combined_page_triggers_each_incident() {
+    fn combined_page_sends_pagerduty_event_for_each_incident() {
         let other =
             json!({"key": "page/c", "incident": "8", "title": "Fraud", "severity": "low", "round": 1, "step": 1});
         let body = json!({"incident": "7", "round": 1, "step": 1, "also": [other]});
@@ -391,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn test_page_triggers_nothing() {
+    fn test_page_triggers_no_pagerduty_alert() {
         assert_eq!(
             pagerduty_event(&sample_notification(Topic::Page, "test/eu/1", "Test", &json!({"test": true})), "R")["event_action"],
             "resolve"
@@ -399,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn event_stays_within_pagerduty_limits() {
+    fn pagerduty_event_stays_within_size_limits() {
         let long = "é".repeat(300_000);
         let event = pagerduty_event(&sample_notification(Topic::Alert, &long, &long, &json!({"text": long})), "R");
         assert_eq!(event["payload"]["summary"], "é".repeat(512));

@@ -55,7 +55,7 @@ impl BadgeConfig {
         Ok(Box::new(FileSource::open(settings, poll_interval, ctx, move |chunk, received_ms| {
             let mut unknown_words = 0;
             let batch = rows_to_batch(&parser, chunk, received_ms, &mut unknown_words);
-            add(&counters.unread, unknown_words);
+            add(&counters.unreadable_fields, unknown_words);
             batch
         })?))
     }

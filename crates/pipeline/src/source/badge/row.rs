@@ -123,10 +123,10 @@ impl RowParser {
             .iter()
             .filter_map(|(index, name)| Some((name.clone(), row.get(*index)?.into())))
             .collect();
-        for (column, is_known) in
+        for (column, is_recognised) in
             [(BadgeColumn::Direction, direction.is_some()), (BadgeColumn::Outcome, outcome.is_some())]
         {
-            if let Some(word) = text(column).filter(|_| !is_known) {
+            if let Some(word) = text(column).filter(|_| !is_recognised) {
                 other.insert(self.column_names[&column].to_lowercase(), word);
                 *unknown_words += 1;
             }
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn quoted_fields_and_unknown_columns_are_read() {
+    fn badge_parser_reads_quoted_fields_and_unknown_columns() {
         let parser = test_parser("");
         let header = parser.find_header(b"\xef\xbb\xbfwhen, WHO ,No,Result,Floor").unwrap();
         let row = b"2026-11-24 08:15:00,\"Lovelace, \"\"Ada\"\"\",7,Denied,\"3\nnorth\"";
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn header_is_found_below_any_preamble() {
+    fn badge_parser_finds_header_below_any_preamble() {
         let parser = test_parser("");
         for (preamble, delimiter) in [
             ("", ","),
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn times_default_to_configured_zone() {
+    fn badge_timestamps_default_to_configured_time_zone() {
         let time = |settings: &str, text: &str| {
             let parser = test_parser(&format!("time_zone = 'Europe/Berlin'\n{settings}"));
             let header = parser.find_header(b"When,Who,No,Result").unwrap();
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn split_date_columns_and_translations_are_read() {
+    fn badge_parser_reads_separate_date_column_and_translated_words() {
         let config = "paths = ['x.csv']\ntime_format = '%d/%m/%Y %H:%M'\n\
             columns = { date = 'Datum', time = 'Zeit', person = 'Wer', outcome = 'Ergebnis', direction = 'Weg' }\n\
             translate = { 'Zutritt verweigert' = 'denied', Kommt = 'in' }";
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_row_reports_line_and_column() {
+    fn invalid_badge_row_error_names_line_and_column() {
         let parser = test_parser("");
         let header = parser.find_header(b"When,Who,No,Result").unwrap();
         let assert_invalid = |row: &[u8], column: &str| {
@@ -338,14 +338,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(head: Vec<u8>, row: Vec<u8>) {
+        fn badge_parser_never_panics_on_arbitrary_bytes(head: Vec<u8>, row: Vec<u8>) {
             let parser = test_parser("");
             let _ = parser.find_header(&head);
             let header = parser.find_header(b"When,Who,No,Result").unwrap();
             let _ = parser.parse_test_row(&header, &row);
         }
         #[test]
-        fn arbitrary_times_never_panic(text in "\\PC{0,40}|[0-9:. T+-]{0,40}", format in "\\PC{0,20}|(%[a-zA-Z]){1,8}") {
+        fn time_parser_never_panics_on_arbitrary_text_or_format(text in "\\PC{0,40}|[0-9:. T+-]{0,40}", format in "\\PC{0,20}|(%[a-zA-Z]){1,8}") {
             for format in [None, Some(format.as_str())] {
                 if let Ok(time_parser) = TimeParser::new(format, "Europe/Berlin") {
                     time_parser.parse(&text.clone().into(), NOW_MS);

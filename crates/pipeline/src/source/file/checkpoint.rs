@@ -86,7 +86,7 @@ impl ContentDigest {
 
 impl FileCheckpoint {
     /// Loads a checkpoint. If there is none, creates a new one and returns `true` with it.
-    pub(super) fn load(path: &Path, files: &FileCipher, now_ms: u64) -> io::Result<(Self, bool)> {
+    pub(super) fn load(path: &Path, cipher: &FileCipher, now_ms: u64) -> io::Result<(Self, bool)> {
         let bytes = match std::fs::metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let checkpoint = Self { version: VERSION, created_ms: now_ms, next_number: 0, files: BTreeMap::new() };
@@ -94,7 +94,7 @@ impl FileCheckpoint {
             }
             Err(error) => return Err(error),
             Ok(metadata) if metadata.len() > SIZE_BYTES_MAX => Vec::new(),
-            Ok(_) => files.unseal(std::fs::read(path)?)?,
+            Ok(_) => cipher.unseal(std::fs::read(path)?)?,
         };
         match serde_json::from_slice::<Self>(&bytes) {
             Ok(stored) if stored.version == VERSION => Ok((stored, false)),
@@ -105,8 +105,8 @@ impl FileCheckpoint {
         }
     }
 
-    pub(super) fn store(&self, path: &Path, files: &FileCipher) -> io::Result<()> {
-        replace_file(path, &files.seal(serde_json::to_vec_pretty(self)?))
+    pub(super) fn store(&self, path: &Path, cipher: &FileCipher) -> io::Result<()> {
+        replace_file(path, &cipher.seal(serde_json::to_vec_pretty(self)?))
     }
 }
 
@@ -128,11 +128,11 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn checkpoint_round_trips_and_rejects_garbage() {
+    fn file_checkpoint_round_trips_and_rejects_garbage() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("deeper/a.checkpoint.json");
-        let files = encryption::testing::file_cipher(1);
-        let (mut checkpoint, is_new) = FileCheckpoint::load(&path, &files, 7).unwrap();
+        let cipher = encryption::testing::file_cipher(1);
+        let (mut checkpoint, is_new) = FileCheckpoint::load(&path, &cipher, 7).unwrap();
         assert!(is_new);
         let position = FileCursor {
             offset: 3,
@@ -145,20 +145,20 @@ mod tests {
         checkpoint
             .files
             .insert(0, FileEntry { device: 1, inode: 2, path: "/var/log/a".into(), size: 9, position, ends });
-        checkpoint.store(&path, &files).unwrap();
-        assert_eq!(FileCheckpoint::load(&path, &files, 8).unwrap(), (checkpoint, false));
+        checkpoint.store(&path, &cipher).unwrap();
+        assert_eq!(FileCheckpoint::load(&path, &cipher, 8).unwrap(), (checkpoint, false));
         std::fs::write(&path, b"{\"version\":1,").unwrap();
-        assert!(FileCheckpoint::load(&path, &files, 8).unwrap_err().to_string().contains("remove it"));
+        assert!(FileCheckpoint::load(&path, &cipher, 8).unwrap_err().to_string().contains("remove it"));
     }
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+        fn loading_arbitrary_file_checkpoint_never_panics(bytes: Vec<u8>) {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("c");
-            let files = FileCipher::plain();
+            let cipher = FileCipher::plain();
             std::fs::write(&path, &bytes).unwrap();
-            let _ = FileCheckpoint::load(&path, &files, 8);
+            let _ = FileCheckpoint::load(&path, &cipher, 8);
         }
     }
 }

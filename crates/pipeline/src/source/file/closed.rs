@@ -49,17 +49,17 @@ struct ClosedFileRef {
 
 pub(super) struct ClosedFileIndex {
     folder: PathBuf,
-    files: FileCipher,
+    cipher: FileCipher,
     entries: BTreeMap<u64, ClosedFileRef>,
     /// The number of files that each segment is still needed for.
     reference_counts: BTreeMap<u32, usize>,
-    unloaded: BTreeSet<u32>,
+    unloaded_segments: BTreeSet<u32>,
     last_sweep: Option<Duration>,
 }
 
 impl ClosedFileIndex {
     /// Finds the segments of a checkpoint. If the checkpoint is new, existing segments are stale and are deleted.
-    pub(super) fn open(checkpoint: &Path, files: FileCipher, is_new: bool) -> io::Result<Self> {
+    pub(super) fn open(checkpoint: &Path, cipher: FileCipher, is_new: bool) -> io::Result<Self> {
         let folder = checkpoint.with_extension("closed");
         let mut unloaded = BTreeSet::new();
         if is_new && folder.exists() {
@@ -70,10 +70,10 @@ impl ClosedFileIndex {
         }
         Ok(Self {
             folder,
-            files,
+            cipher,
             entries: BTreeMap::new(),
             reference_counts: BTreeMap::new(),
-            unloaded,
+            unloaded_segments: unloaded,
             last_sweep: None,
         })
     }
@@ -81,7 +81,7 @@ impl ClosedFileIndex {
     /// Loads some segments. Returns whether all are loaded; the index must not be queried before that.
     pub(super) fn load(&mut self) -> bool {
         for _ in 0..SEGMENTS_PER_LOAD_MAX {
-            let Some(segment) = self.unloaded.pop_first() else { return true };
+            let Some(segment) = self.unloaded_segments.pop_first() else { return true };
             match self.read_segment(segment) {
                 Ok(files) => self.index_segment(segment, &files),
                 Err(error) => tracing::error!(%error, segment, "cannot load file positions: the files are read again"),
@@ -114,7 +114,7 @@ impl ClosedFileIndex {
         }
         let number = self.reference_counts.last_key_value().map_or(0, |(last, _)| last + 1);
         let segment = ClosedSegment::V1(files);
-        replace_file(&self.path(number), &self.files.seal(encode(&segment)))?;
+        replace_file(&self.path(number), &self.cipher.seal(encode(&segment)))?;
         let ClosedSegment::V1(files) = segment;
         self.index_segment(number, &files);
         Ok(())
@@ -140,12 +140,12 @@ impl ClosedFileIndex {
     fn read_segment(&self, segment: u32) -> io::Result<Vec<ClosedFile>> {
         let stored = std::fs::read(self.path(segment))?;
         let stored_bytes = stored.len();
-        let bytes = self.files.unseal(stored)?;
+        let bytes = self.cipher.unseal(stored)?;
         let ClosedSegment::V1(files) = decode(&bytes).map_err(io::Error::other)?;
         // The segment is plaintext from before the node had a key, so it is encrypted now. After a failure, the next
         // start tries again.
-        if self.files.key().is_some() && bytes.len() == stored_bytes {
-            let _ = replace_file(&self.path(segment), &self.files.seal(bytes));
+        if self.cipher.key().is_some() && bytes.len() == stored_bytes {
+            let _ = replace_file(&self.path(segment), &self.cipher.seal(bytes));
         }
         Ok(files)
     }

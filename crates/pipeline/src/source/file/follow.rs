@@ -30,7 +30,7 @@ const STORE_AFTER_BATCHES: u32 = 64;
 
 /// A source that follows files. `convert` turns a chunk of records and its time of receipt into a batch of events.
 pub(in super::super) struct FileSource<T> {
-    tail: FileTailer,
+    tailer: FileTailer,
     poll_interval: Duration,
     clock: Arc<dyn Clock>,
     counters: Arc<SourceCounters>,
@@ -45,10 +45,10 @@ impl<T: FnMut(FileChunk, u64) -> SourceBatch + Send + 'static> FileSource<T> {
         ctx: &SourceContext,
         convert: T,
     ) -> Result<Self, OpenError> {
-        let path = settings.checkpoint.clone();
+        let path = settings.checkpoint_path.clone();
         let clock = Arc::clone(&ctx.clock);
-        let tail = FileTailer::open(settings, clock.wall_ms()).map_err(|error| OpenError::File { path, error })?;
-        Ok(Self { tail, poll_interval, clock, counters: Arc::clone(&ctx.counters), convert })
+        let tailer = FileTailer::open(settings, clock.wall_ms()).map_err(|error| OpenError::File { path, error })?;
+        Ok(Self { tailer, poll_interval, clock, counters: Arc::clone(&ctx.counters), convert })
     }
 }
 
@@ -58,7 +58,7 @@ impl<T: FnMut(FileChunk, u64) -> SourceBatch + Send + 'static> Source for FileSo
     }
     fn run(self: Box<Self>, out: Sender<SourceBatch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
-            let Self { mut tail, poll_interval, clock, counters, mut convert } = *self;
+            let Self { mut tailer, poll_interval, clock, counters, mut convert } = *self;
             let mut pending: VecDeque<PendingBatch> = VecDeque::new();
             // The count of acknowledged batches restarts at each forced store of the checkpoint. `must_pause` skips one
             // round of reading after a lost batch.
@@ -70,16 +70,17 @@ impl<T: FnMut(FileChunk, u64) -> SourceBatch + Send + 'static> Source for FileSo
                 let batches_max = if may_read { ROUND_BATCHES_MAX.min(PENDING_MAX - pending.len()) } else { 0 };
                 let now = (clock.monotonic(), clock.wall_ms());
                 let must_store = acked_since_store >= STORE_AFTER_BATCHES;
-                let read = tokio::task::spawn_blocking(move || read_round(tail, now, batches_max, must_store));
+                let read = tokio::task::spawn_blocking(move || read_round(tailer, now, batches_max, must_store));
                 let chunks;
-                (tail, chunks) = read.await.map_err(io::Error::other)?;
+                (tailer, chunks) = read.await.map_err(io::Error::other)?;
                 if must_store {
                     acked_since_store = 0;
                 }
-                counters.files.store(tail.open_count(), Ordering::Relaxed);
-                counters.lost.store(tail.lost_files, Ordering::Relaxed);
-                counters.unread_files.store(tail.unread_count(), Ordering::Relaxed);
-                let delay = if chunks.is_empty() && !tail.should_rescan_now() { poll_interval } else { Duration::ZERO };
+                counters.files.store(tailer.open_count(), Ordering::Relaxed);
+                counters.lost.store(tailer.lost_files, Ordering::Relaxed);
+                counters.unread_files.store(tailer.unread_count(), Ordering::Relaxed);
+                let delay =
+                    if chunks.is_empty() && !tailer.should_rescan_now() { poll_interval } else { Duration::ZERO };
                 for chunk in chunks {
                     let (done, durable) = oneshot::channel();
                     let file = chunk.file;
@@ -107,14 +108,14 @@ impl<T: FnMut(FileChunk, u64) -> SourceBatch + Send + 'static> Source for FileSo
                 must_pause = false;
                 while let Some((PendingBatch { file, end, .. }, is_durable)) = oldest {
                     if is_durable {
-                        tail.acknowledge(file, end);
+                        tailer.acknowledge(file, end);
                         acked_since_store += 1;
                     } else {
-                        add(&counters.repeats, 1);
+                        add(&counters.retried_batches, 1);
                         // Reads the later batches of this file again too, after a pause, because acknowledging them
                         // would leave a gap.
                         pending.retain(|later| later.file != file);
-                        tail.rewind(file);
+                        tailer.rewind(file);
                         must_pause = true;
                     }
                     oldest = try_pop_oldest(&mut pending);
@@ -126,17 +127,17 @@ impl<T: FnMut(FileChunk, u64) -> SourceBatch + Send + 'static> Source for FileSo
 
 /// Checks the files and reads batches. Stores the checkpoint if there was nothing to read or if `must_store` is set.
 fn read_round(
-    mut tail: FileTailer,
+    mut tailer: FileTailer,
     (now, wall_ms): (Duration, u64),
     batches_max: usize,
     must_store: bool,
 ) -> (FileTailer, Vec<FileChunk>) {
-    tail.scan(now, wall_ms);
+    tailer.scan(now, wall_ms);
     let mut chunks = Vec::new();
     let mut bytes = 0;
     let mut failure = None;
     while chunks.len() < batches_max && bytes < ROUND_BYTES_MAX && failure.is_none() {
-        match tail.next_chunk() {
+        match tailer.next_chunk() {
             Ok(Some(chunk)) => {
                 bytes += chunk.size_bytes;
                 chunks.push(chunk);
@@ -146,12 +147,12 @@ fn read_round(
         }
     }
     if failure.is_none() && (must_store || chunks.is_empty()) {
-        failure = tail.store_checkpoint().err();
+        failure = tailer.store_checkpoint().err();
     }
     if let Some(error) = failure {
         tracing::warn!(%error, "cannot store the checkpoint of followed files");
     }
-    (tail, chunks)
+    (tailer, chunks)
 }
 
 /// A batch that was sent and not yet acknowledged.

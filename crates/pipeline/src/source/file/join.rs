@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn either_pattern_joins_stack_trace() {
+    fn start_and_continuation_patterns_both_join_stack_trace_lines() {
         for joiner in [indentation_joiner(), MultilinePattern::Starts(r"^\d".into()).compile().unwrap()] {
             assert_eq!(joiner.split_records("1 a\n at b\r\n at c\n2 d\n3 e"), ["1 a\n at b\r\n at c", "2 d", "3 e"]);
             assert_eq!(joiner.record_end(b"1 a\n at b\n2", false), None);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_record_splits_without_losing_lines() {
+    fn oversized_multiline_record_splits_without_losing_lines() {
         let line_counts = |text: String| {
             indentation_joiner().split_records(&text).iter().map(|record| record.lines().count()).collect::<Vec<_>>()
         };
@@ -99,7 +99,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn later_bytes_never_move_record_end(text in "[ a\n]{0,24}", later: Vec<u8>) {
+        fn appending_bytes_never_moves_end_of_multiline_record(text in "[ a\n]{0,24}", later: Vec<u8>) {
             let joiner = indentation_joiner();
             if let Some(end) = joiner.record_end(text.as_bytes(), false) {
                 prop_assert_eq!(joiner.record_end(&[text.as_bytes(), &later[..]].concat(), true), Some(end));

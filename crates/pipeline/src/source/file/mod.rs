@@ -102,7 +102,7 @@ impl FileConfig {
             LogFormat::Ndjson => (SourceKind::Ndjson, Framing::Json),
         };
         let mut settings = tail_settings(name, &self.paths, framing, self.from == StartPosition::End, ctx);
-        settings.join = self.join.as_ref().map(MultilinePattern::compile).transpose()?;
+        settings.joiner = self.join.as_ref().map(MultilinePattern::compile).transpose()?;
         let poll_interval = Duration::from_millis(self.poll_milliseconds);
         // The last line of each file, to expand "last message repeated". Cleared to forget files that are gone.
         let mut expanders: BTreeMap<u64, RepeatExpander> = BTreeMap::new();
@@ -152,11 +152,11 @@ pub(super) fn tail_settings(
         // Paths that are not UTF-8 were rejected with the settings.
         patterns: paths.iter().filter_map(|path| path.to_str().map(str::to_owned)).collect(),
         framing,
-        join: None,
+        joiner: None,
         from_end,
         idle_timeout: ROTATED_IDLE_TIMEOUT,
-        checkpoint: ctx.checkpoint_path(name),
-        files: ctx.files.clone(),
+        checkpoint_path: ctx.checkpoint_path(name),
+        cipher: ctx.cipher.clone(),
     }
 }
 

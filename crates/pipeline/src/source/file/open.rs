@@ -30,7 +30,7 @@ pub(super) struct OpenFile {
     /// The size, and the time since which it has not changed.
     pub(super) size_since: (u64, Duration),
     /// The file size at which the last read found no complete record.
-    pub(super) stalled_at: Option<u64>,
+    pub(super) stalled_at_size: Option<u64>,
     /// The time since which the file has been fully read and no pattern has matched it.
     pub(super) idle_since: Option<Duration>,
     /// Whether the rest of the file is returned as a record although it has no newline.
@@ -63,7 +63,7 @@ impl OpenFile {
             tail,
             beginning,
             size_since,
-            stalled_at: None,
+            stalled_at_size: None,
             idle_since: None,
             should_flush: false,
             pending_lines: Bytes::new(),
@@ -127,7 +127,7 @@ impl OpenFile {
 
     /// Returns the part of the current record that was returned before. It is empty unless that record was returned
     /// without a newline and then continued.
-    pub(super) fn prefix(&self, encoding: Encoding, framing: Framing) -> io::Result<Bytes> {
+    pub(super) fn flushed_record_prefix(&self, encoding: Encoding, framing: Framing) -> io::Result<Bytes> {
         let tail = encoding.decode(Bytes::copy_from_slice(&self.tail));
         // There is none inside a skipped line, after a line end (in CSV also a carriage return), or at the start.
         let is_at_line_start = self.cursor.is_skipping || tail.ends_with(b"\n");

@@ -62,7 +62,7 @@ impl Splitter {
         &mut self,
         bytes: &Bytes,
         framing: Framing,
-        join: Option<&LineJoiner>,
+        joiner: Option<&LineJoiner>,
         is_last: bool,
         start: &FileCursor,
     ) {
@@ -79,7 +79,7 @@ impl Splitter {
                 continue;
             }
             // `framing` finds the end of a line, CSV row or JSON object. Blank records are consumed but not returned.
-            let end = join.map_or_else(|| framing.record_end(rest), |join| join.record_end(rest, is_last));
+            let end = joiner.map_or_else(|| framing.record_end(rest), |joiner| joiner.record_end(rest, is_last));
             match end.or(is_last.then_some(rest.len())) {
                 Some(end) => {
                     let record = trim_line_end(&rest[..end]);
@@ -100,7 +100,7 @@ impl Splitter {
                     self.is_skipping = newline.is_none();
                 }
                 None => {
-                    let end = memchr::memrchr(b'\n', rest).filter(|_| join.is_some());
+                    let end = memchr::memrchr(b'\n', rest).filter(|_| joiner.is_some());
                     self.pending_bytes = end.map_or(0, |end| self.encoding.encoded_len(&rest[..=end]));
                     return;
                 }

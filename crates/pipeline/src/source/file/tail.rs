@@ -47,7 +47,7 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 #[derive(Default)]
 struct ScanPass {
     /// The tracked files that match, by device and inode. If several paths lead to a file, the first one counts.
-    listed: BTreeMap<(u64, u64), PathBuf>,
+    tracked_paths: BTreeMap<(u64, u64), PathBuf>,
     /// The files to open, by the time of their last write, each with whether it matches.
     waiting: BTreeSet<(Duration, PathBuf, bool)>,
     /// The number of files to open that did not fit into `waiting`.
@@ -60,14 +60,14 @@ pub(crate) struct TailSettings {
     pub(crate) name: String,
     pub(crate) patterns: Vec<String>,
     pub(crate) framing: Framing,
-    pub(super) join: Option<LineJoiner>,
+    pub(super) joiner: Option<LineJoiner>,
     /// Whether files that exist at the first start are read from their end.
     pub(crate) from_end: bool,
     /// The time without writes after which a file is closed if no pattern matches it any more.
     pub(crate) idle_timeout: Duration,
-    pub(crate) checkpoint: PathBuf,
+    pub(crate) checkpoint_path: PathBuf,
     /// The encryption of the checkpoint file.
-    pub(crate) files: FileCipher,
+    pub(crate) cipher: FileCipher,
 }
 
 /// Records of one file, in order.
@@ -115,9 +115,9 @@ pub(crate) struct FileTailer {
 impl FileTailer {
     /// Loads the checkpoint, but opens no files yet.
     pub(crate) fn open(settings: TailSettings, now_ms: u64) -> io::Result<Self> {
-        let (checkpoint, is_new) = FileCheckpoint::load(&settings.checkpoint, &settings.files, now_ms)?;
+        let (checkpoint, is_new) = FileCheckpoint::load(&settings.checkpoint_path, &settings.cipher, now_ms)?;
         Ok(Self {
-            closed: ClosedFileIndex::open(&settings.checkpoint, settings.files.clone(), is_new)?,
+            closed: ClosedFileIndex::open(&settings.checkpoint_path, settings.cipher.clone(), is_new)?,
             settings,
             checkpoint,
             open_files: BTreeMap::new(),
@@ -166,7 +166,7 @@ impl FileTailer {
         }
         self.check_tracked(now);
         if let Err(error) = self.make_room() {
-            self.report_error(&self.settings.checkpoint.clone(), &error);
+            self.report_error(&self.settings.checkpoint_path.clone(), &error);
             self.last_pass.error_count += std::mem::take(&mut self.last_pass.waiting).len() as u64;
         }
         for _ in 0..SCAN_STEPS_MAX {
@@ -176,7 +176,7 @@ impl FileTailer {
                 self.last_pass.error_count += self.report_error(&path, &error);
             }
         }
-        if self.settings.join.is_some() {
+        if self.settings.joiner.is_some() {
             self.end_idle_records(now);
         }
     }
@@ -192,7 +192,7 @@ impl FileTailer {
                     let is_unread = self.closed.has_changed(&path, &metadata).unwrap_or(is_match);
                     if tracked.contains(&file_key(&metadata)) {
                         if is_match {
-                            pass.listed.entry(file_key(&metadata)).or_insert(path);
+                            pass.tracked_paths.entry(file_key(&metadata)).or_insert(path);
                         }
                     } else if is_unread {
                         pass.waiting.insert((modified_at(&metadata), path, is_match));
@@ -252,7 +252,7 @@ impl FileTailer {
                     (entry.size, now.saturating_sub(self.scanned_at.saturating_sub(modified_at(&metadata))));
                 open.should_flush = open.is_flush_due(now);
             }
-            self.last_pass.listed.extend(is_match.then_some(((device, inode), path)));
+            self.last_pass.tracked_paths.extend(is_match.then_some(((device, inode), path)));
         }
         Ok(())
     }
@@ -296,7 +296,7 @@ impl FileTailer {
         let numbers: Vec<u64> = self.checkpoint.files.keys().copied().collect();
         for number in numbers {
             let Some(entry) = self.checkpoint.files.get_mut(&number) else { continue };
-            match self.last_pass.listed.get(&entry.key()).cloned() {
+            match self.last_pass.tracked_paths.get(&entry.key()).cloned() {
                 Some(path) => {
                     if entry.path != path {
                         entry.path.clone_from(&path);
@@ -480,9 +480,9 @@ impl FileTailer {
         let Some(open) = self.open_files.get_mut(&number) else { return Ok(None) };
         let framing = self.settings.framing;
         let size = open.file.metadata()?.len();
-        let join = self.settings.join.as_ref();
+        let joiner = self.settings.joiner.as_ref();
         let stored_end = self.checkpoint.files.get(&number).and_then(|entry| open.next_end(&entry.ends));
-        let flush = stored_end.is_some() || open.should_flush && join.is_none();
+        let flush = stored_end.is_some() || open.should_flush && joiner.is_none();
         let remaining =
             usize::try_from(stored_end.unwrap_or(size).saturating_sub(open.cursor.offset)).unwrap_or(usize::MAX);
         let mut pending_lines = open.pending_lines.clone();
@@ -491,14 +491,14 @@ impl FileTailer {
         let mut splitter = Splitter::default();
         let mut read_size = CHUNK_SIZE_BYTES.min(read_size_max);
         // Skipped if the file has not grown and no flush is due: the record that was incomplete still is.
-        while flush || open.stalled_at != Some(size) {
+        while flush || open.stalled_at_size != Some(size) {
             bytes = read_at(&open.file, open.cursor.offset, read_size)?.into();
             let encoding = open.encoding(&bytes);
-            splitter = Splitter::new(encoding, open.cursor.is_skipping, open.prefix(encoding, framing)?);
+            splitter = Splitter::new(encoding, open.cursor.is_skipping, open.flushed_record_prefix(encoding, framing)?);
             splitter.split(
                 &encoding.decode(bytes.clone()),
                 framing,
-                join,
+                joiner,
                 flush && bytes.len() == remaining,
                 &open.cursor,
             );
@@ -522,10 +522,10 @@ impl FileTailer {
             entry.size = size;
         }
         if splitter.consumed == 0 {
-            open.stalled_at = Some(size);
+            open.stalled_at_size = Some(size);
             return Ok(None);
         }
-        open.stalled_at = None;
+        open.stalled_at_size = None;
         open.advance(&bytes[..splitter.consumed], splitter.lines, splitter.is_skipping);
         let records = splitter.records;
         let size_bytes = splitter.consumed;
@@ -595,7 +595,7 @@ impl FileTailer {
     /// Stores the checkpoint if it has changed.
     pub(crate) fn store_checkpoint(&mut self) -> io::Result<()> {
         if self.is_dirty {
-            self.checkpoint.store(&self.settings.checkpoint, &self.settings.files)?;
+            self.checkpoint.store(&self.settings.checkpoint_path, &self.settings.cipher)?;
             self.is_dirty = false;
             self.must_store = false;
         }

@@ -231,7 +231,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn event_resembling_action_is_not_bulk() {
+    fn ordinary_event_is_not_mistaken_for_elasticsearch_bulk_action() {
         assert!(is_bulk(b"{\"index\":{}}\n{}\n") && is_bulk(br#"{"create":{"_index":"a","pipeline":"p"}}"#));
         for event in [r#"{"delete":{"user":"ann"}}"#, r#"{"index":{},"a":1}"#, r#"{"index":"main"}"#, "{}", ""] {
             assert!(!is_bulk(event.as_bytes()), "{event}");
@@ -240,7 +240,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_text_never_panics(body in "(\\{\"(index|delete|update)\":\\{\\}\\}\n|.{0,9}\n){0,9}") {
+        fn elasticsearch_bulk_parser_never_panics_on_arbitrary_text(body in "(\\{\"(index|delete|update)\":\\{\\}\\}\n|.{0,9}\n){0,9}") {
             is_bulk(body.as_bytes());
             let mut lines = (1..).zip(body.lines());
             while let Ok(Some(_)) = next_item(&mut lines, None) {}

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn envelope_metadata_merges_into_events() {
+    fn splunk_envelope_metadata_is_merged_into_events() {
         let defaults = parse_query("host=relay+1&index=main");
         let envelopes = [
             r#"{"time":1781489099.5,"host":"web1","event":"a \"text\"","fields":{"site":"eu"}}"#,
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn raw_body_splits_into_lines_and_objects() {
+    fn splunk_raw_body_is_split_into_lines_and_objects() {
         let events = |body: &str| parse_frames(raw_events(body, &Map::new()));
         let expected = json!([{"message": "[info] one"}, {"a": 1}, {"b": 2}, {"message": "{\"c\":3} and more"}]);
         assert_eq!(events("[info] one\r\n\n{\"a\":1}{\"b\":2}\n{\"c\":3} and more"), expected);
@@ -257,7 +257,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_text_never_panics(body in "(\\{\"event\":|[{}\\[\\]\",1é\n]){0,20}|.*") {
+        fn splunk_hec_parser_never_panics_on_arbitrary_text(body in "(\\{\"event\":|[{}\\[\\]\",1é\n]){0,20}|.*") {
             let defaults = parse_query(&body);
             split_json_values(&body).for_each(|envelope| drop(unwrap_event(envelope, &defaults)));
             raw_events(&body, &defaults).for_each(drop);

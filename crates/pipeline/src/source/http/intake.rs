@@ -194,7 +194,7 @@ impl HttpIntake {
         challenge: &'static str,
         body: &impl Serialize,
     ) -> Response<Body> {
-        add(&self.batcher.counters.refused, 1);
+        add(&self.batcher.counters.refused_requests, 1);
         let mut response = json_response(status, body);
         let (name, value) = match status {
             StatusCode::METHOD_NOT_ALLOWED => (ALLOW, "POST"),
@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_exact_token_authorises() {
+    fn http_source_accepts_only_the_exact_token() {
         let token_hash = blake3::hash(b"sixteen: bytes or more");
         let is_authorised = |text: &str| {
             let headers = HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_str(text).unwrap())]);

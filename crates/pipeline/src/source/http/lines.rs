@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invalid_lines_are_reported_with_sample() {
+    fn invalid_ndjson_lines_are_reported_with_number_and_sample() {
         let body = Bytes::from_static(b"{\"n\":1}\r\n\nno json\n[7]\n{\"n\":2}");
         let (frames, summary) = split_body(&body);
         assert_eq!((summary.taken, summary.rejected), (2, 2));

@@ -48,7 +48,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn envelope_never_overrides_object_members() {
+    fn envelope_metadata_never_overrides_event_fields() {
         let envelope = json!({"host": "relay", "index": null, "time": 1_781_489_099});
         let event = |object: &str| with_envelope(object, envelope.as_object().unwrap()).unwrap();
         assert_eq!(event("{ }\r"), r#"{ "host":"relay","time":1781489099}"#);
@@ -59,7 +59,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn merge_yields_object_or_rejection(object in "[{}\":,a1 \n]{0,12}|.*", name: String, value: String) {
+        fn merging_envelope_yields_valid_json_object_or_rejection(object in "[{}\":,a1 \n]{0,12}|.*", name: String, value: String) {
             if let Ok(event) = with_envelope(&object, &Map::from_iter([(name, Value::from(value))])) {
                 let parsed = serde_json::from_slice::<Map<String, Value>>(&event);
                 prop_assert!(parsed.is_ok());

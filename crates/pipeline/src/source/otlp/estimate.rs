@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_record_counts_at_decoded_size() {
+    fn otlp_memory_estimate_counts_empty_records_at_decoded_size() {
         let count = 100_000;
         let record_bytes = size_of::<LogRecord>();
         let bomb = request(vec![LogRecord::default(); count]).encode_to_vec();
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn nested_values_count_but_quoted_braces_do_not() {
+    fn otlp_memory_estimate_counts_nested_values_not_quoted_braces() {
         let many = ArrayValue { values: vec![AnyValue::default(); 10_000] };
         let list = KeyValueList { values: vec![attribute(AnyValue { value: Some(Value::ArrayValue(many)) })] };
         let body = Some(AnyValue { value: Some(Value::KvlistValue(list)) });
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn typical_request_estimate_stays_proportionate() {
+    fn otlp_memory_estimate_is_moderate_for_typical_request() {
         let attributes = vec![attribute(string_value("GET /index.html")); 6];
         let body = Some(string_value("10.0.0.1 - - [24/Nov/2026] GET /index.html HTTP/1.1 200 4711"));
         let bytes = request(vec![LogRecord { body, attributes, ..LogRecord::default() }; 1_000]).encode_to_vec();
@@ -190,7 +190,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn estimate_covers_every_decodable_request(bytes: Vec<u8>, index: prop::sample::Index, byte: u8) {
+        fn otlp_memory_estimate_is_never_below_decoded_record_size(bytes: Vec<u8>, index: prop::sample::Index, byte: u8) {
             let attributes = vec![attribute(string_value("b")); 3];
             let mut mutated = request(vec![LogRecord { attributes, ..LogRecord::default() }; 3]).encode_to_vec();
             let index = index.index(mutated.len());

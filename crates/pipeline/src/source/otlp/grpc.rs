@@ -45,7 +45,7 @@ pub(super) async fn respond(
     };
     // Only refusals have their status in the header.
     if response.headers().get("grpc-status").is_some_and(|status| status != "0") {
-        add(&counters.refused, 1);
+        add(&counters.refused_requests, 1);
     }
     Ok(response)
 }

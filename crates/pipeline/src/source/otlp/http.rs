@@ -55,7 +55,7 @@ pub(super) async fn respond(
     let response = match handle(&intake, peer, request, format).await {
         Ok(response) => response,
         Err(error) => {
-            add(&intake.batcher.counters.refused, 1);
+            add(&intake.batcher.counters.refused_requests, 1);
             let rpc_status = RpcStatus { code: error.grpc_code(), message: error.to_string() };
             let mut response = build_response(format.unwrap_or(OtlpEncoding::Json), &rpc_status);
             *response.status_mut() = error.status();

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn default_valued_fields_may_be_omitted() {
+    fn otlp_json_may_omit_fields_with_default_values() {
         let line = decode_single_record(
             r#"{"timeUnixNano":"1781489099000000000","severityNumber":"SEVERITY_NUMBER_ERROR","body":{"arrayValue":{}},
                 "attributes":[{"key":"groups","value":{"arrayValue":{}}},{"key":"more","value":{"kvlistValue":{}}},
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_request_is_rejected() {
+    fn malformed_otlp_json_request_is_rejected() {
         for body in
             ["", "[]x", "7", r#"{"resourceLogs":7}"#, r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[7]}]}]}"#]
         {

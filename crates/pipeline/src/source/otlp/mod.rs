@@ -190,7 +190,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+        fn otlp_decoding_never_panics_on_arbitrary_bytes(bytes: Vec<u8>) {
             let _ = (decode_request(OtlpEncoding::Json, &bytes).is_ok(), decode_request(OtlpEncoding::Protobuf, &bytes).is_ok());
         }
     }

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn line_includes_record_and_resource() {
+    fn otlp_conversion_merges_resource_into_each_record() {
         let record = LogRecord {
             time_unix_nano: 1_795_467_600_000_000_001,
             severity_number: 9,
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn repeated_resource_respects_size_limit() {
+    fn otlp_size_limit_counts_resource_once_per_record() {
         let resource = vec![attribute("a", &"x".repeat(1_000))];
         let lines = to_lines(&request(resource, vec![LogRecord::default(); 100]), 10_240);
         assert_eq!(lines.iter().filter(|line| line.is_ok()).count(), 10);
@@ -165,7 +165,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+        fn otlp_conversion_never_panics_on_arbitrary_bytes(bytes: Vec<u8>) {
             if let Ok(request) = ExportLogsServiceRequest::decode(bytes.as_slice()) {
                 to_lines(&request, 1 << 20);
             }
@@ -174,7 +174,7 @@ mod tests {
             }
         }
         #[test]
-        fn mutated_request_never_panics(index: prop::sample::Index, byte: u8) {
+        fn otlp_conversion_never_panics_on_mutated_request(index: prop::sample::Index, byte: u8) {
             let mut record = LogRecord { attributes: vec![attribute("a", "b"); 3], ..LogRecord::default() };
             record.body = attribute("", "x").value;
             let mut bytes = request(vec![attribute("h", "i")], vec![record; 3]).encode_to_vec();

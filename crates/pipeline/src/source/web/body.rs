@@ -166,7 +166,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
+        fn encoding_detection_never_panics_on_arbitrary_bytes(bytes: Vec<u8>) {
             let _ = gunzip(&bytes, 1 << 16);
             let _ = gunzip(&[gzip(&bytes), bytes.clone()].concat(), 1 << 16);
         }

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn peer_share_is_capped_and_released() {
+    fn request_memory_per_peer_is_capped_and_released() {
         let budget = RequestMemoryBudget::new(300 * 1024);
         let peer = |octet: u8| Peer::new([192, 0, 2, octet].into());
         let mut greedy = budget.reserve(peer(1)).unwrap();
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn total_budget_limits_all_peers() {
+    fn request_memory_budget_caps_total_of_all_peers() {
         let budget = RequestMemoryBudget::new(300 * 1024);
         let reservations: Vec<Reservation> =
             (0..).map_while(|octet| budget.reserve(Peer::new([192, 0, 2, octet].into())).ok()).collect();

@@ -251,12 +251,12 @@ fn is_header(first: &[String], second: &[String], layout: &ListLayout<'_>) -> bo
         return false;
     }
     let mut words = key.split(|letter: char| !letter.is_alphabetic());
-    let is_known =
+    let has_key_word =
         words.any(|word| KEY_WORDS.iter().any(|key_word| word.starts_with(key_word) || word.ends_with(key_word)));
     let is_configured = layout.column_names.get(layout.key_column).is_some_and(|name| name.to_lowercase() == key);
     let is_above_numbers =
         second.iter().enumerate().any(|(index, cell)| index != layout.key_column && looks_like_key(cell));
-    is_known || is_configured || is_above_numbers
+    has_key_word || is_configured || is_above_numbers
 }
 
 /// Returns the blocked names, if this is a line of a hosts file.

@@ -214,7 +214,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_text_never_panics(
+        fn lookup_list_parser_never_panics_on_arbitrary_text(
             text in "(key|1\\.2\\.3\\.4|::|[0-9,;\t\n\r\"#/ +ü-]){0,30}|\\PC{0,80}",
             value in "[0-9.+: ü]{0,10}",
         ) {

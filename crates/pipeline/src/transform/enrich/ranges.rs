@@ -132,7 +132,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn index_agrees_with_linear_search(
+        fn ip_range_index_agrees_with_linear_search(
             spans in proptest::collection::vec((0..40_u128, 0..12_u128), 0..16),
         ) {
             let range = |position: u32| {

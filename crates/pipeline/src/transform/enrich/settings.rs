@@ -68,7 +68,7 @@ impl ListSettings {
     }
 
     pub(super) fn includes_column(&self, column: &str) -> bool {
-        self.columns.is_empty() || self.columns.iter().any(|wanted| wanted == column)
+        self.columns.is_empty() || self.columns.iter().any(|included| included == column)
     }
 
     /// Returns a header's name of a column as the settings write it, which may be in another case.

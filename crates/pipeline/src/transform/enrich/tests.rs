@@ -26,7 +26,7 @@ fn reload_succeeds(file: &ListFile) -> bool {
 }
 
 #[test]
-fn most_specific_network_wins() {
+fn enrich_uses_most_specific_matching_network() {
     let folder = tempfile::tempdir().unwrap();
     let text =
         "net,site,owner\n10.0.0.0/8,all,it\n10.1.0.0/16,berlin,\"ops, night\"\n10.1.2.3,door,\n2001:db8::/32,v6,net\n";
@@ -47,7 +47,7 @@ fn most_specific_network_wins() {
 }
 
 #[test]
-fn event_cannot_forge_list_fields() {
+fn event_cannot_forge_fields_that_enrich_adds() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("people.csv"), "login,kind,team\nann,employee,\n").unwrap();
     let config = "list = 'people.csv'\nkey = 'login'\nfield = 'login'\ninto = 'person'";
@@ -66,7 +66,7 @@ fn event_cannot_forge_list_fields() {
 }
 
 #[test]
-fn reload_applies_valid_list_and_ignores_broken() {
+fn lookup_list_reload_applies_valid_file_and_ignores_broken() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("users.toml");
     std::fs::write(&path, "[[row]]\nlogin = 'ann'\nlevel = 3\n").unwrap();
@@ -85,7 +85,7 @@ fn reload_applies_valid_list_and_ignores_broken() {
 }
 
 #[test]
-fn spreadsheet_exports_are_parsed() {
+fn lookup_list_accepts_spreadsheet_exports() {
     let folder = tempfile::tempdir().unwrap();
     let config = "list = 'l.csv'\nkey = 'login'\nfield = 'f'\ninto = 'person'\ncolumns = ['kind']";
     for text in [
@@ -100,7 +100,7 @@ fn spreadsheet_exports_are_parsed() {
 }
 
 #[test]
-fn invalid_list_reports_line() {
+fn invalid_lookup_list_error_names_line() {
     let folder = tempfile::tempdir().unwrap();
     let write = |text: &str| std::fs::write(folder.path().join("l.csv"), text).unwrap();
     let error_for = |matches: &str| {
@@ -129,7 +129,7 @@ const MATCH_PREFIX: &str = "matches = 'prefix'";
 const MATCH_NETWORK: &str = "matches = 'network'";
 
 #[test]
-fn rates_use_column_decimal_mark() {
+fn call_rate_list_infers_decimal_mark_per_column() {
     for (deck, expected_53, expected_882) in [
         ("Prefix,r\n53,N/A\n882,$5.5\n", json!({}), 5.5),
         ("Prefix\tr\n53\t0,50\n882\t1,250\n", json!({"i.r": 0.5}), 1.25),
@@ -142,7 +142,7 @@ fn rates_use_column_decimal_mark() {
 }
 
 #[test]
-fn ambiguous_list_reports_line_and_advice() {
+fn ambiguous_lookup_list_error_gives_line_and_advice() {
     for (content, settings, line, advice) in [
         (&b"Prefix,r\n53,ask\n44,0.1\n"[..], MATCH_PREFIX, ":2: 'ask'", "not a number"),
         (&b"Prefix;r\n1;0,1\n53;0.9\n44;0,2\n"[..], MATCH_PREFIX, ":3: '0.9'", "not a number"),
@@ -175,7 +175,7 @@ fn national_number_does_not_match_calling_code() {
 }
 
 #[test]
-fn addresses_allow_ports_and_leading_zeros() {
+fn ip_lookup_accepts_ports_and_leading_zeros() {
     let list = open_list("045.148.010.000-045.148.010.255\n001.010.016.000/20\n2001:db8::/32\n", "f", MATCH_NETWORK);
     let list = list.unwrap();
     for address in ["45.148.10.7", "1.10.17.1:5060", "[2001:db8::1]:5060", "[2001:db8::1]"] {
@@ -184,7 +184,7 @@ fn addresses_allow_ports_and_leading_zeros() {
 }
 
 #[test]
-fn hosts_file_lists_only_nonlocal_names() {
+fn hosts_file_as_lookup_list_omits_local_names() {
     let list = open_list("127.0.0.1 localhost\n0.0.0.0 a.example b.example # ads\n", "f", "").unwrap();
     assert_eq!(look_up(&list, "f", json!("b.example")), json!({"i.listed": true}));
     for name in ["localhost", "ads"] {
@@ -221,7 +221,7 @@ fn country_list_requires_valid_country_column() {
 }
 
 #[test]
-fn list_missing_column_serves_until_valid_version() {
+fn lookup_list_lacking_column_is_used_only_until_first_valid_version() {
     let folder = tempfile::tempdir().unwrap();
     let write = |text: &str| std::fs::write(folder.path().join("l.csv"), text).unwrap();
     let lists = ListRegistry::with_last_good(crate::last_good::LastGoodStore::new(

@@ -206,28 +206,31 @@ impl CallTracker {
             own_channel.domain = text_or_empty(fields, "user.domain").into();
         }
         let Some(id) = ids.callee.or(ids.is_outbound.then_some(ids.channel)) else { return };
-        let called = self.channels.get_or_default(id);
-        if id != ids.channel && (ids.is_outbound || called.parent.is_none()) {
-            called.parent = Some(ids.channel);
+        let called_channel = self.channels.get_or_default(id);
+        if id != ids.channel && (ids.is_outbound || called_channel.parent.is_none()) {
+            called_channel.parent = Some(ids.channel);
         }
         if is_answered {
             let times = [start_ms, end_ms.saturating_sub(seconds.saturating_mul(1_000)), end_ms];
-            called.talk_ms = Some(
-                called.talk_ms.map_or(times, |old| [old[0].min(times[0]), old[1].min(times[1]), old[2].max(times[2])]),
+            called_channel.talk_ms = Some(
+                called_channel
+                    .talk_ms
+                    .map_or(times, |old| [old[0].min(times[0]), old[1].min(times[1]), old[2].max(times[2])]),
             );
         }
-        if ids.is_outbound && (called.dialled.is_none() || !ids.is_callee_record) {
+        if ids.is_outbound && (called_channel.dialled.is_none() || !ids.is_callee_record) {
             // A channel that the exchange created carries the number of the original caller, so its `user.name` is not
             // kept.
             let names = DIALLED_FIELDS
                 .into_iter()
                 .filter(|name| *name != "user.name" || !ids.is_callee_record && !is_relayed(fields));
-            called.dialled = Some(names.filter_map(|name| Some((name.into(), fields.get(name)?.clone()))).collect());
+            called_channel.dialled =
+                Some(names.filter_map(|name| Some((name.into(), fields.get(name)?.clone()))).collect());
         }
     }
 
     /// Marks a record as joined, and sets or removes the fields that change by joining.
-    pub fn complete(&mut self, record: &mut Record) {
+    pub fn apply_join(&mut self, record: &mut Record) {
         let Some(ids) = ChannelIds::from_record(record) else { return };
         record.set(JOINED_FIELD, true);
         let key = hash((ids.channel, ids.callee, &record.raw, u64_field(record.fields(), "time")));
@@ -248,14 +251,14 @@ impl CallTracker {
     /// or internal call. Otherwise it becomes a leg.
     fn field_changes(&mut self, ids: &ChannelIds, fields: &Fields) -> Fields {
         let own_channel = self.channels.get_or_default(ids.channel);
-        let is_repeated = ids.is_callee_record
+        let repeats_callers_record = ids.is_callee_record
             && own_channel
                 .dialled
                 .as_ref()
                 .is_some_and(|first| is_same_number(outgoing_number(first), outgoing_number(fields)));
-        let called = ids.callee.or(ids.is_outbound.then_some(ids.channel)).filter(|_| !is_repeated);
+        let called_id = ids.callee.or(ids.is_outbound.then_some(ids.channel)).filter(|_| !repeats_callers_record);
         let leg_changes = Fields::from([("logsource.category".into(), LEG_CATEGORY.into())]);
-        if let Some(channel) = called.map(|id| self.channels.get_or_default(id)) {
+        if let Some(channel) = called_id.map(|id| self.channels.get_or_default(id)) {
             channel.passed_ms = channel.passed_ms.max(u64_field(fields, "time"));
             // A later record of this batch ends the call. Reporting that time now would make the events between them
             // late.
@@ -263,21 +266,25 @@ impl CallTracker {
                 return leg_changes;
             }
         }
-        if let Some(changes) = called.and_then(|id| self.outbound_changes(id)) {
+        if let Some(changes) = called_id.and_then(|id| self.outbound_changes(id)) {
             return changes;
         }
         for id in ids.callee.into_iter().chain([ids.channel]).filter(|_| !ids.is_outbound && !ids.is_callee_record) {
-            if let Some(changes) =
-                self.channels.get_or_default(id).waiting.take().and_then(|waiting| self.outbound_changes(waiting))
+            if let Some(changes) = self
+                .channels
+                .get_or_default(id)
+                .waiting
+                .take()
+                .and_then(|waiting_outbound_id| self.outbound_changes(waiting_outbound_id))
             {
                 return changes;
             }
         }
         let own_channel = self.channels.get_or_default(ids.channel);
         let is_answered = text_or_empty(fields, "call.outcome") == "answered";
-        let is_new = is_answered == own_channel.is_answered
+        let is_unreported = is_answered == own_channel.is_answered
             && own_channel.reported.is_none_or(|(seconds, _)| seconds.is_none() && is_answered);
-        if is_new
+        if is_unreported
             && own_channel.dialled.is_none()
             && !ids.is_callee_record
             && !is_relayed(fields)
@@ -300,26 +307,26 @@ impl CallTracker {
     /// nothing new.
     fn outbound_changes(&mut self, id: u64) -> Option<Fields> {
         let mut dialled = self.channels.get_or_default(id).dialled.clone()?;
-        let mut root = id;
-        let caller = self.channels.get_or_default(id).parent.unwrap_or(id);
-        let is_known = self.channels.get_or_default(caller).is_known;
+        let mut root_id = id;
+        let caller_id = self.channels.get_or_default(id).parent.unwrap_or(id);
+        let has_caller_record = self.channels.get_or_default(caller_id).is_known;
         // Follows the chain of forwards. The steps are bounded, because ids that a sender has made up may form a cycle.
         for _ in 0..16 {
-            let channel = self.channels.get_or_default(root);
+            let channel = self.channels.get_or_default(root_id);
             for (name, value) in [("user.name", &channel.cause.1), ("user.domain", &channel.domain)] {
                 if !value.is_empty() {
                     dialled.entry(name.into()).or_insert_with(|| value.as_str().into());
                 }
             }
-            root = channel.parent.unwrap_or(root);
+            root_id = channel.parent.unwrap_or(root_id);
         }
         let has_user = dialled.contains_key("user.name");
-        let talk_ms = self.channels.get_or_default(id).talk_ms;
-        if !has_user && (talk_ms.is_some() || self.channels.get_or_default(root).waiting.is_none()) {
-            self.channels.get_or_default(root).waiting = Some(id);
+        let answered_times = self.channels.get_or_default(id).talk_ms;
+        if !has_user && (answered_times.is_some() || self.channels.get_or_default(root_id).waiting.is_none()) {
+            self.channels.get_or_default(root_id).waiting = Some(id);
         }
-        is_known.then_some(())?;
-        let seconds = talk_ms.map(|[_, answer_ms, end_ms]| (end_ms - answer_ms) / 1_000);
+        has_caller_record.then_some(())?;
+        let seconds = answered_times.map(|[_, answer_ms, end_ms]| (end_ms - answer_ms) / 1_000);
         let reported = self.channels.get_or_default(id).reported.replace((seconds, has_user));
         let is_restated = has_user && reported.is_some_and(|(_, had_user)| !had_user);
         // The records of one call end slightly apart, so up to two more seconds do not count as longer.
@@ -334,7 +341,7 @@ impl CallTracker {
             changes.as_object_mut()?.remove("call.cost");
         }
         changes["call.seconds"] = (seconds.unwrap_or(0) - reported_seconds.unwrap_or(0)).into();
-        if let Some([start_ms, answer_ms, end_ms]) = talk_ms {
+        if let Some([start_ms, answer_ms, end_ms]) = answered_times {
             changes["call.start_ms"] =
                 reported_seconds.map_or(start_ms, |reported_seconds| answer_ms + reported_seconds * 1_000).into();
             changes["call.outcome"] = "answered".into();

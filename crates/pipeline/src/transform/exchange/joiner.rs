@@ -32,13 +32,14 @@ impl CallJoiner {
         store.retain(&[]);
         let saved = saved.transpose().inspect_err(|error| tracing::warn!(%error, "cannot read the saved calls"));
         let saved = saved.ok().flatten().unwrap_or_default().into_iter();
-        Self(Mutex::new(saved.map(|(name, calls)| (name, Arc::new(Mutex::new(calls)))).collect()))
+        Self(Mutex::new(saved.map(|(name, tracker)| (name, Arc::new(Mutex::new(tracker)))).collect()))
     }
 
     /// Saves the calls of the components that are in use. Blocks.
     pub(crate) fn save(&self, store: &LastGoodStore, is_in_use: impl Fn(&str) -> bool) {
         let trackers = std::mem::take(&mut *self.0.lock()).into_iter().filter(|(name, _)| is_in_use(name));
-        let trackers = BTreeMap::from_iter(trackers.map(|(name, calls)| (name, std::mem::take(&mut *calls.lock()))));
+        let trackers =
+            BTreeMap::from_iter(trackers.map(|(name, tracker)| (name, std::mem::take(&mut *tracker.lock()))));
         if !trackers.is_empty() {
             store.save(SAVED_STATE_NAME, serde_json::to_vec(&trackers).expect("all keys are numbers or texts"));
         }
@@ -61,10 +62,10 @@ impl CallJoiner {
         if call_records.is_empty() {
             return;
         }
-        let calls = self.tracker_for(source);
-        let mut calls = calls.lock();
-        call_records.iter().for_each(|record| calls.observe(record));
-        call_records.into_iter().for_each(|record| calls.complete(record));
+        let tracker = self.tracker_for(source);
+        let mut tracker = tracker.lock();
+        call_records.iter().for_each(|record| tracker.observe(record));
+        call_records.into_iter().for_each(|record| tracker.apply_join(record));
     }
 }
 

@@ -72,13 +72,13 @@ pub fn summarise(events: &[Fields]) -> Vec<String> {
         events.iter().filter(|event| text_or_empty(event, "logsource.category") == "call").collect();
     let outbound: Vec<&Fields> =
         calls.iter().copied().filter(|event| text_or_empty(event, "call.direction") == "outbound").collect();
-    let (known, unknown): (Vec<&Fields>, Vec<&Fields>) =
+    let (parsed, unparsed): (Vec<&Fields>, Vec<&Fields>) =
         events.iter().partition(|event| event.contains_key(PARSER_FIELD));
-    let mut lines = vec![format!("{} of {} lines are understood.", known.len(), events.len())];
+    let mut lines = vec![format!("{} of {} lines are understood.", parsed.len(), events.len())];
     let parts = [
-        ("products", PARSER_FIELD, &known),
-        ("categories", "logsource.category", &known),
-        ("tenants", TENANT_FIELD, &known),
+        ("products", PARSER_FIELD, &parsed),
+        ("categories", "logsource.category", &parsed),
+        ("tenants", TENANT_FIELD, &parsed),
         ("calls", "call.direction", &calls),
         ("outbound, by calling code", "call.country", &outbound),
         ("outbound, by cause", "user.name", &outbound),
@@ -94,7 +94,7 @@ pub fn summarise(events: &[Fields]) -> Vec<String> {
         ));
     }
     lines.extend(
-        unknown.iter().take(3).map(|event| format!("not understood: {:.100}", text_or_empty(event, "message"))),
+        unparsed.iter().take(3).map(|event| format!("not understood: {:.100}", text_or_empty(event, "message"))),
     );
     lines
 }

@@ -53,7 +53,7 @@ fn follow_me_records() -> Vec<Record> {
 
 proptest! {
     #[test]
-    fn forward_counts_once_in_any_order(records in Just(follow_me_records()).prop_shuffle(), batch in 1..4_usize) {
+    fn forwarded_call_counts_once_in_any_record_order(records in Just(follow_me_records()).prop_shuffle(), batch in 1..4_usize) {
         let exchange = test_exchange();
         let first = joined_calls(&exchange, &records, batch);
         let outbound = || first.iter().filter(|event| event["call.direction"] == "outbound");
@@ -80,7 +80,7 @@ fn ring_group_counts_as_one_call() {
 }
 
 #[test]
-fn device_maps_only_to_own_customer_extension() {
+fn phone_device_maps_only_to_extension_of_its_customer() {
     for (device, user) in [("acme-101", "101"), ("101_Acme-GmbH", "101"), ("birch-101", "birch-101")] {
         let call =
             asterisk_record(["005352342004", &format!("PJSIP/{device}-00000001"), "PJSIP/voipco-00000002", ""], true);
@@ -89,7 +89,7 @@ fn device_maps_only_to_own_customer_extension() {
 }
 
 #[test]
-fn ambiguous_local_time_resolves_nearest_receipt() {
+fn ambiguous_local_time_resolves_to_instant_nearest_receipt() {
     let first_ms = 1_761_438_600_000_u64;
     let second_ms = 1_761_442_200_000;
     for (zone, received_ms, time_ms) in

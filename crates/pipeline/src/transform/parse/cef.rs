@@ -110,7 +110,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn header_and_extension_are_unescaped() {
+    fn cef_parser_unescapes_header_and_extension() {
         let line = r"<134>Jun 15 02:04:59 fw CEF:0|Acme\|Co|Wall|1.2|100|blocked a \\ thing|7|src=10.0.0.1 msg=a \= b and more\nlines dst=2001:db8::1 spt=22";
         let fields = json!(parse(line).unwrap());
         let expected = json!({"cef.version": "0", "cef.vendor": "Acme|Co", "cef.product": "Wall",
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn value_may_contain_equals_sign() {
+    fn cef_value_may_contain_equals_sign() {
         let line = "CEF:0|a|b|c|d|e|5|request=http://x/?a=b&c=d msg=1 = 2 cs1=a== empty= cs2[0]=x";
         let fields = parse(line).unwrap();
         for (key, value) in
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_values_parse_but_missing_parts_fail() {
+    fn cef_parser_accepts_empty_values_but_rejects_missing_parts() {
         let fields = parse("CEF:0|a|b|c|d|e|5|one= two=2").unwrap();
         assert_eq!((&fields["one"], &fields["two"]), (&json!(""), &json!("2")));
         assert!(parse("CEF:0|a|b|c|d|e|5|").is_ok());

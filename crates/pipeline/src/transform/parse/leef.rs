@@ -55,7 +55,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn pairs_split_at_header_delimiter() {
+    fn leef_parser_splits_pairs_at_delimiter_named_in_header() {
         for line in [
             "<13>Jun 15 02:04:59 h LEEF:1.0|Acme|Wall|1.0|100|src=192.0.2.7\tmsg=a = b c\tempty=",
             "LEEF:2.0|Acme|Wall|1.0|100|^|src=192.0.2.7^msg=a = b c^empty=",

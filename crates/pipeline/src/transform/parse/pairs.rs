@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn quoted_and_unquoted_pairs_parse() {
+    fn key_value_parser_reads_quoted_and_unquoted_values() {
         check(
             r#"login user=ann action="log \"in\"" empty= n=1"#,
             ' ',

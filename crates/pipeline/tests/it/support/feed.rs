@@ -73,7 +73,7 @@ pub fn test_host(folder: &Path, sinks: Sinks) -> (PipelineHost, Feed) {
         folder: folder.to_owned(),
         node: "eu-1".into(),
         default_tenant: "platform".into(),
-        files: FileCipher::plain(),
+        cipher: FileCipher::plain(),
         dead_letters_bytes_max: dead_letter::BYTES_MAX,
         builtin_sinks: BTreeMap::new(),
         builtin_sources: BTreeMap::from([("audit".into(), Box::new(ChannelSource(receiver)) as Box<dyn Source>)]),

@@ -80,7 +80,7 @@ impl BlobHolder {
     pub(in crate::repair) fn lost_object_count(&self) -> u64 {
         let state = &mut *self.state.lock();
         state.lost_objects.retain(|name| state.damaged.contains(name));
-        self.count_unless_given_up(&state.lost_objects)
+        self.count_unless_abandoned(&state.lost_objects)
     }
 
     pub(in crate::repair) fn is_unverified(&self, name: BlobName) -> bool {

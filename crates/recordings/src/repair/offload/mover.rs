@@ -113,8 +113,8 @@ impl BlobOffloader {
     async fn offload(&self, storage: &ObjectStorage, due: Vec<(RepairTask, u64)>, pass: &mut OffloadPass) {
         let (tasks, due_times): (Vec<RepairTask>, Vec<u64>) = due.into_iter().unzip();
         let mut with_second_copy = Vec::new();
-        let remote = self.reconciler.have_remote_majority(&tasks).await;
-        for ((task, due_ms), is_remote) in tasks.into_iter().zip(due_times).zip(remote) {
+        let has_remote_majority = self.reconciler.have_remote_majority(&tasks).await;
+        for ((task, due_ms), is_remote) in tasks.into_iter().zip(due_times).zip(has_remote_majority) {
             if is_remote || self.is_backed_up(task.name).await {
                 with_second_copy.push(task);
                 continue;

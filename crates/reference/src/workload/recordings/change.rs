@@ -38,7 +38,7 @@ impl Client {
         let buckets = self.model().recordings.buckets.clone();
         let earlier = self.random_version().filter(|_| self.random.chance(30)).map(|number| self.version(number));
         let (bucket, name) = match earlier.filter(|earlier| !earlier.is_name_retired) {
-            Some(earlier) => (earlier.bucket, Some(earlier.name)),
+            Some(earlier) => (earlier.bucket, Some(earlier.name_number)),
             None => (buckets[self.random.index(buckets.len())], None),
         };
         let lock = (bucket.has_lock && self.random.chance(25)).then(|| LOCKS[self.random.index(LOCKS.len())]);
@@ -62,7 +62,7 @@ impl Client {
                 name,
                 recordings.add_upload(RecordingVersion {
                     bucket,
-                    name,
+                    name_number: name,
                     size,
                     region,
                     sent_at,
@@ -80,7 +80,7 @@ impl Client {
         });
         let call = Route::Upload.call(&[self.tenant().name, bucket.name]).bearer(&self.tenant().agent_token).json(body);
         let response = self.send_for_success(context, &call).await?;
-        self.check_view(context, &response.body)?;
+        self.check_recording_view(context, &response.body)?;
         let mut model = self.model();
         let now = self.run.now();
         let replaces = !bucket.is_versioned && context.is_certain(&model);
@@ -97,7 +97,7 @@ impl Client {
     pub(super) async fn delete_name(&mut self, number: usize) {
         let version = self.version(number);
         let context = self.request_context();
-        self.model().recordings.retire_name(version.name, !version.bucket.is_versioned);
+        self.model().recordings.retire_name(version.name_number, !version.bucket.is_versioned);
         let call = self.call_by_name(Route::DeleteRecording, &version).bearer(&self.tenant().agent_token);
         self.send_valid(context, &call).await;
     }
@@ -210,20 +210,20 @@ impl Client {
         let bucket = self.model().recordings.buckets.iter().copied().find(|bucket| bucket.has_lock);
         let Some(bucket) = bucket else { return };
         let Some(number) = self.upload(bucket, None, None).await else { return };
-        let mut rival = self.new_peer();
-        rival.region = rival.tenant().home();
+        let mut concurrent_client = self.new_peer();
+        concurrent_client.region = concurrent_client.tenant().home();
         // The home region gets the version meanwhile.
         self.pause(100, 250).await;
         let hold = async {
-            rival.pause(0, 120).await;
-            rival.place_lock(number, Lock::Hold).await;
+            concurrent_client.pause(0, 120).await;
+            concurrent_client.place_lock(number, Lock::Hold).await;
         };
         tokio::join!(hold, self.purge(number, false, false));
     }
 
     /// Erases the versions of an upload's name, by that name or by their subject.
     pub(super) async fn erase_name(&mut self, number: usize) {
-        let RecordingVersion { bucket, name, .. } = self.version(number);
+        let RecordingVersion { bucket, name_number: name, .. } = self.version(number);
         let context = self.request_context();
         let body = match self.random.chance(70) {
             true => json!({"subjects": [self.subject_name(name)]}),

@@ -16,7 +16,7 @@ impl Client {
     }
 
     /// Checks the description of a version, and returns its number. Markers and replaced versions say nothing.
-    pub(super) fn check_view(&self, context: RequestContext, view: &Value) -> Option<usize> {
+    pub(super) fn check_recording_view(&self, context: RequestContext, view: &Value) -> Option<usize> {
         if view["marker"] == true || view["replaced"] == true {
             return None;
         }
@@ -26,7 +26,7 @@ impl Client {
         let matches_upload = |number: &usize| {
             let version = self.version(*number);
             tag == self.upload_tag(*number)
-                && view["name"] == self.recording_name(version.name)
+                && view["name"] == self.recording_name(version.name_number)
                 && view["size"] == version.size
                 && version.id.is_none_or(|id| view["id"] == id)
         };
@@ -49,7 +49,7 @@ impl Client {
         let version = self.version(number);
         let is_home = context.node.region == context.home && context.is_certain(&self.model());
         let must_have_added = is_home && version.subject_added_at.is_some_and(|time| time < context.sent_at);
-        let original = self.subject_name(version.name);
+        let original = self.subject_name(version.name_number);
         if shown != format!("{original},{}", self.upload_tag(number)) && (must_have_added || shown != original) {
             self.report_recording_violation(Check::Bytes, context, number, &format!("has the subjects {shown:?}"));
         }

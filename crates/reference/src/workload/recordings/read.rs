@@ -46,16 +46,16 @@ impl Client {
             Some(response) if response.status < 300 => {
                 let bytes = STANDARD.decode(response.body["content"].as_str().unwrap_or_default()).unwrap_or_default();
                 let id = response.body["id"].as_str().unwrap_or_default();
-                let shown = self.check_bytes(context, (version.name, id), range, &bytes);
+                let shown = self.check_bytes(context, (version.name_number, id), range, &bytes);
                 if is_by_id && shown != Some(number) {
                     self.run.report_violation(Check::Bytes, &format!("{} got the version {id}", call.request.path));
                 } else if !is_by_id && shown.is_some() {
-                    self.check_current_version(context, version.name, shown);
+                    self.check_current_version(context, version.name_number, shown);
                 }
             }
             Some(response) if is_recording_missing(&response) && is_by_id => self.check_missing(context, number),
             Some(response) if is_recording_missing(&response) => {
-                self.check_current_version(context, version.name, None)
+                self.check_current_version(context, version.name_number, None)
             }
             other => {
                 let node = self.run.node_name(context.node);
@@ -80,7 +80,7 @@ impl Client {
         });
         // A node whose clock is ahead refuses the link.
         if let RequestOutcome::Done(response) = self.run.send(context.node, &call).await {
-            self.check_bytes(context, (version.name, id), range, &response.bytes);
+            self.check_bytes(context, (version.name_number, id), range, &response.bytes);
         }
     }
 
@@ -91,10 +91,14 @@ impl Client {
         let call = self.call_by_name(Route::Recording, &version).bearer(&self.tenant().agent_token);
         match self.send_valid(context, &call).await {
             Some(response) if response.status < 300 => {
-                self.check_current_version(context, version.name, self.check_view(context, &response.body));
+                self.check_current_version(
+                    context,
+                    version.name_number,
+                    self.check_recording_view(context, &response.body),
+                );
             }
             Some(response) if is_recording_missing(&response) => {
-                self.check_current_version(context, version.name, None)
+                self.check_current_version(context, version.name_number, None)
             }
             _ => {}
         }
@@ -105,7 +109,7 @@ impl Client {
         let version = self.version(number);
         let context = self.request_context();
         let limit = self.random.between(2, 12);
-        self.list_versions(context, version.bucket, &self.folder_prefix(version.name), limit).await;
+        self.list_versions(context, version.bucket, &self.folder_prefix(version.name_number), limit).await;
     }
 
     /// Lists and checks the versions whose names have a prefix. Returns `None` unless it got all pages.
@@ -122,14 +126,15 @@ impl Client {
         let mut listed = BTreeSet::new();
         loop {
             let page = self.send_for_success(context, &call.clone().page(token.as_deref())).await?;
-            listed.extend(items(&page, "recordings").iter().filter_map(|view| self.check_view(context, view)));
+            listed
+                .extend(items(&page, "recordings").iter().filter_map(|view| self.check_recording_view(context, view)));
             token = next_page_token(&page);
             if token.is_none() {
                 break;
             }
         }
         let names: Vec<(Bucket, usize)> =
-            self.model().recordings.versions.iter().map(|version| (version.bucket, version.name)).collect();
+            self.model().recordings.versions.iter().map(|version| (version.bucket, version.name_number)).collect();
         for (number, (version_bucket, name)) in names.into_iter().enumerate() {
             if version_bucket == bucket && self.recording_name(name).starts_with(prefix) && !listed.contains(&number) {
                 self.check_missing(context, number);

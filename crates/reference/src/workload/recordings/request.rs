@@ -71,7 +71,7 @@ impl Client {
 
     /// Returns a request about the current version of an upload's name.
     pub(super) fn call_by_name(&self, route: Route, version: &RecordingVersion) -> ApiCall {
-        route.call(&[self.tenant().name, version.bucket.name]).query("name", self.recording_name(version.name))
+        route.call(&[self.tenant().name, version.bucket.name]).query("name", self.recording_name(version.name_number))
     }
 
     /// Returns a request about exactly this version, if it has a known id and no later upload replaces it.

@@ -55,9 +55,9 @@ impl Client {
             json!([{"expire_days": 30, "noncurrent_days": 1, "prefix": "x"}, {"id": "all", "noncurrent_days": 30}]);
         let call = Route::ChangeBucket.call(&[tenant.name, VERSIONED.name]).bearer(&custodian);
         run.must_send(first_node, &call.json(json!({"lifecycle": rules}))).await?;
-        let stranger =
+        let unauthorised =
             self.create_service_account("stranger", json!([{"role": "agent", "tables": {"marks": ["n"]}}])).await?;
-        tenant.service_accounts.get_or_init(|| ServiceAccounts { custodian, unauthorised: stranger });
+        tenant.service_accounts.get_or_init(|| ServiceAccounts { custodian, unauthorised });
         run.must_send(first_node, &bucket_call(Route::DeleteBucket, "unused")).await?;
         // All changes are in one log, so a node that lists these buckets and no other has their last settings.
         let list = self.as_admin(Route::Buckets.call(&[tenant.name]));

@@ -37,12 +37,12 @@ impl Client {
             .take(FINAL_PURGE_COUNT)
         {
             if self.purge(number, false, false).await {
-                self.run.report.lock().purged.extend(version.id.clone());
+                self.run.report.lock().purged_recording_ids.extend(version.id.clone());
             }
         }
         // The caller searches the nodes' storage for these tags.
         let erased = (0..versions.len()).filter(|number| versions[*number].is_erased);
-        self.run.report.lock().erased.extend(erased.map(|number| self.upload_tag(number)));
+        self.run.report.lock().erased_texts.extend(erased.map(|number| self.upload_tag(number)));
         Ok(())
     }
 

@@ -286,7 +286,7 @@ impl Binder<'_> {
 
     fn bind_like(
         &mut self,
-        test: fn(Expr, Expr) -> Expr,
+        like_operator: fn(Expr, Expr) -> Expr,
         sides: [&Sql; 2],
         escape: Option<&ValueWithSpan>,
     ) -> Result<Expr> {
@@ -297,7 +297,7 @@ impl Binder<'_> {
         let operands =
             vec![self.scalars.cast(text, SqlType::Text)?, self.bind_pattern("like pattern", sides[1], escape)?];
         let mut operands = self.comparison_keys(operands)?;
-        Ok(test(operands.remove(0).expr, operands.remove(0).expr))
+        Ok(like_operator(operands.remove(0).expr, operands.remove(0).expr))
     }
 
     fn bind_regex_match(

@@ -127,14 +127,14 @@ impl Binder<'_> {
         arguments: impl IntoIterator<Item = &'s Sql>,
         alias: Option<&TableAlias>,
     ) -> Result<Relation> {
-        let mut stage = ClauseInput::new(plan::one_row()?);
+        let mut input = ClauseInput::new(plan::one_row()?);
         let name = self.names.fresh("");
         let value = self.with_scope(Vec::new(), |binder| {
             let value =
                 binder.bind_exprs(arguments).and_then(|arguments| binder.bind_scalar_call(function, arguments))?;
-            Ok(value.with_expr(binder.resolve_pending(&mut stage, value.expr.clone())?))
+            Ok(value.with_expr(binder.resolve_pending(&mut input, value.expr.clone())?))
         })?;
-        let mut plan = plan::project(stage.plan, [value.expr.clone().alias(&name)])?;
+        let mut plan = plan::project(input.plan, [value.expr.clone().alias(&name)])?;
         let mut element = value.with_column(&name);
         if function.contains([' ', ':']) {
             return Err(unsupported(function, SEE_MANUAL));
@@ -214,8 +214,8 @@ impl Binder<'_> {
         let on = self.bind_condition(on)?;
         let [mut left, mut right] = sides.map(ClauseInput::new);
         if kind == JoinType::Inner && !self.scope.pending.is_empty() {
-            let mut stage = ClauseInput::new(plan::join(left.plan, kind, right.plan, keys)?);
-            return self.apply_filter(&mut stage, on).map(|()| stage.plan);
+            let mut input = ClauseInput::new(plan::join(left.plan, kind, right.plan, keys)?);
+            return self.apply_filter(&mut input, on).map(|()| input.plan);
         }
         for name in self.scope.pending.keys().filter(|name| on.column_refs().iter().any(|used| used.name == **name)) {
             let attempt = |side: &ClauseInput, other: &ClauseInput| {

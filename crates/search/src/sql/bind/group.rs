@@ -134,23 +134,23 @@ impl Binder<'_> {
     /// set.
     pub(super) fn plan_grouping(
         &self,
-        mut stage: ClauseInput,
+        mut input: ClauseInput,
         GroupingSets { keys, sets }: &GroupingSets,
     ) -> Result<ClauseInput> {
         let mut aggregates = Vec::new();
         let mut results = Vec::new();
         for (name, pending) in &self.scope.pending {
             if let PendingColumn::Aggregate(aggregate) = pending {
-                aggregates.push(self.resolve_pending(&mut stage, aggregate.clone())?.alias(name));
+                aggregates.push(self.resolve_pending(&mut input, aggregate.clone())?.alias(name));
                 results.push(ident(name));
             }
         }
         let mut values = Vec::new();
-        stage.unnest_lists = Some(Vec::new());
+        input.unnest_lists = Some(Vec::new());
         for key in keys {
-            values.push(key.with_expr(self.resolve_pending(&mut stage, key.expr.clone())?));
+            values.push(key.with_expr(self.resolve_pending(&mut input, key.expr.clone())?));
         }
-        stage.unnest()?;
+        input.unnest()?;
         // A column keeps its name, by which subqueries refer to it.
         let name =
             |key: &Term| key.expr.try_as_col().map_or_else(|| self.names.fresh(""), |column| column.name.clone());
@@ -165,7 +165,7 @@ impl Binder<'_> {
         let mut branches = Vec::new();
         let non_empty_sets = set_numbers(&|set| !set.is_empty());
         if let [set_number] = non_empty_sets.as_slice() {
-            let (plan, keys) = self.plan_distinct(stage.plan.clone(), values, aggregates.clone())?;
+            let (plan, keys) = self.plan_distinct(input.plan.clone(), values, aggregates.clone())?;
             branches.push(project_output(plan, [keys, vec![set_number.clone()]].concat())?);
         } else if !non_empty_sets.is_empty() {
             let mut set = ident("column1");
@@ -176,7 +176,7 @@ impl Binder<'_> {
                 key.with_expr(case([(has_key(set.clone(), index), key.expr.clone())], None))
             };
             let keys = values.iter().enumerate().map(mask_key).chain([Term::new(set.clone(), SqlType::Int)]).collect();
-            let repeated = plan::join(set_table, JoinType::Inner, stage.plan.clone(), None)?;
+            let repeated = plan::join(set_table, JoinType::Inner, input.plan.clone(), None)?;
             branches.push(
                 self.plan_distinct(repeated, keys, aggregates.clone())
                     .and_then(|(plan, keys)| project_output(plan, keys))?,
@@ -185,7 +185,7 @@ impl Binder<'_> {
         // An empty set has a row even for no input.
         for number in set_numbers(&Vec::is_empty) {
             let nulls = keys.iter().map(|key| Term::null(key.kind).expr).chain([number]).collect();
-            branches.push(project_output(plan::aggregate(stage.plan.clone(), Vec::new(), aggregates.clone())?, nulls)?);
+            branches.push(project_output(plan::aggregate(input.plan.clone(), Vec::new(), aggregates.clone())?, nulls)?);
         }
         let mut grouped = ClauseInput::new(plan::union(branches)?);
         let varying = keys.iter().zip(&names).filter(|(key, _)| key.expr.as_literal().is_none());

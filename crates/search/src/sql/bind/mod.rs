@@ -203,7 +203,7 @@ impl Binder<'_> {
         let generated = std::iter::once_with(|| {
             self.generated_names.get_or_init(|| generated_names::unaliased_exprs(self.root_query, self.environment))
         });
-        let texts = generated.flatten().filter(|(candidate, _)| candidate == name).map(|(_, text)| text.as_str());
+        let texts = generated.flatten().filter(|(known_name, _)| known_name == name).map(|(_, text)| text.as_str());
         for name in [name].into_iter().chain(texts) {
             if let Some(fallback) =
                 find_attribute(&fallbacks, table, name)?.or(find_attribute(&self.scope.attributes, table, name)?)
@@ -215,7 +215,7 @@ impl Binder<'_> {
             refuse!("there is no column '{name}': name the expression with AS");
         }
         let qualify = |table: Option<&str>, name| table.into_iter().chain([name]).collect::<Vec<_>>().join(".");
-        let candidate: Vec<_> = self
+        let known_name: Vec<_> = self
             .scope
             .attributes
             .iter()
@@ -224,7 +224,7 @@ impl Binder<'_> {
         refuse!(
             "there is no column '{}' among [{}]; a text needs single quotes",
             qualify(table, name),
-            candidate.join(", ")
+            known_name.join(", ")
         )
     }
 

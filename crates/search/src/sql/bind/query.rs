@@ -146,24 +146,24 @@ impl Binder<'_> {
             _ => return Err(unsupported(body, SEE_MANUAL)),
         };
         self.with_scope(attributes.clone(), |binder| {
-            let mut stage = ClauseInput::new(plan);
+            let mut input = ClauseInput::new(plan);
             let mut order = binder.bind_order_by(tail, &attributes)?;
             for key in &mut order {
-                key.expr = binder.resolve_pending(&mut stage, key.expr.clone())?;
+                key.expr = binder.resolve_pending(&mut input, key.expr.clone())?;
             }
-            binder.sort_limit_project(stage.plan, attributes, order, tail)
+            binder.sort_limit_project(input.plan, attributes, order, tail)
         })
     }
 
     fn bind_values_row(&mut self, row: &Parens<Vec<ast::Expr>>) -> Result<Relation> {
         let Parens { opening_token: _, content, closing_token: _ } = row;
-        let mut stage = ClauseInput::new(plan::one_row()?);
+        let mut input = ClauseInput::new(plan::one_row()?);
         let mut attributes = Vec::new();
         for (term, number) in self.bind_exprs(content)?.into_iter().zip(1..) {
-            let term = term.with_expr(self.resolve_pending(&mut stage, term.expr.clone())?);
+            let term = term.with_expr(self.resolve_pending(&mut input, term.expr.clone())?);
             attributes.push(Attribute::new(&format!("column{number}"), term));
         }
-        Ok(Relation { plan: stage.plan, attributes })
+        Ok(Relation { plan: input.plan, attributes })
     }
 
     /// Builds `UNION ALL`, with the names of the first part.

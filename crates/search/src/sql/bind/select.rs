@@ -33,11 +33,11 @@ impl Binder<'_> {
         self.with_scope(attributes, |binder| binder.bind_clauses(select, ClauseInput::new(plan), tail))
     }
 
-    fn bind_clauses(&mut self, select: &Select, mut stage: ClauseInput, tail: &QueryTail<'_>) -> Result<Relation> {
+    fn bind_clauses(&mut self, select: &Select, mut input: ClauseInput, tail: &QueryTail<'_>) -> Result<Relation> {
         check_distinct(select.named_window.iter().map(|ast::NamedWindowDefinition(name, _)| name))?;
         self.scope.windows.clone_from(&select.named_window);
         if let Some(condition) = self.bind_filter_clause(select.selection.as_ref())? {
-            self.apply_filter(&mut stage, condition)?;
+            self.apply_filter(&mut input, condition)?;
         }
         let wildcard = [SelectItem::Wildcard(WildcardAdditionalOptions::default())];
         let items =
@@ -64,20 +64,20 @@ impl Binder<'_> {
         if let Some(mut grouping) = self.bind_group_by(&select.group_by, &items, having.is_some())? {
             let selected = items.iter().map(|item| &item.term.expr).chain(order.iter().map(|item| &item.expr));
             self.add_dependent_fields(&mut grouping, selected.chain(&distinct_on).chain(&having).chain(&qualify))?;
-            stage = self.plan_grouping(stage, &grouping)?;
+            input = self.plan_grouping(input, &grouping)?;
         }
-        having.map_or(Ok(()), |having| self.apply_filter(&mut stage, having))?;
-        stage.allows_windows = true;
-        stage.unnest_lists = Some(Vec::new());
+        having.map_or(Ok(()), |having| self.apply_filter(&mut input, having))?;
+        input.allows_windows = true;
+        input.unnest_lists = Some(Vec::new());
         let mut qualify = Vec::from_iter(qualify);
         for item in &mut items {
-            item.term.expr = self.resolve_pending(&mut stage, take(&mut item.term.expr))?;
+            item.term.expr = self.resolve_pending(&mut input, take(&mut item.term.expr))?;
         }
 
         for expr in order.iter_mut().map(|item| &mut item.expr).chain(&mut distinct_on).chain(&mut qualify) {
-            *expr = self.resolve_pending(&mut stage, take(expr))?;
+            *expr = self.resolve_pending(&mut input, take(expr))?;
         }
-        if let Some(lists) = stage.unnest_lists.as_mut().filter(|lists| !lists.is_empty()) {
+        if let Some(lists) = input.unnest_lists.as_mut().filter(|lists| !lists.is_empty()) {
             if !distinct_on.is_empty() {
                 refuse!("DISTINCT ON does not go with a function that gives rows: put it into a subquery");
             }
@@ -90,8 +90,8 @@ impl Binder<'_> {
                 lists.push((positions.expr, name));
             }
         }
-        stage.unnest()?;
-        let mut plan = plan::filter(stage.plan, qualify)?;
+        input.unnest()?;
+        let mut plan = plan::filter(input.plan, qualify)?;
         if !distinct_on.is_empty() {
             plan = self.plan_distinct_on(plan, distinct_on, &order)?;
         } else if is_distinct {
@@ -214,17 +214,17 @@ impl Binder<'_> {
     ) -> Result<LogicalPlan> {
         let (plan, columns) =
             self.plan_distinct(plan, items.iter().map(|attribute| attribute.term.clone()).collect(), Vec::new())?;
-        let mut stage = ClauseInput::new(plan);
+        let mut input = ClauseInput::new(plan);
         for (item, column) in items.iter_mut().zip(columns) {
-            stage.computed.push((std::mem::replace(&mut item.term.expr, column.clone()), column));
+            input.computed.push((std::mem::replace(&mut item.term.expr, column.clone()), column));
         }
         for key in order {
-            let Ok(expr) = self.resolve_pending(&mut stage, take(&mut key.expr)) else {
+            let Ok(expr) = self.resolve_pending(&mut input, take(&mut key.expr)) else {
                 refuse!("with SELECT DISTINCT, ORDER BY takes only what is selected")
             };
             key.expr = expr;
         }
-        Ok(stage.plan)
+        Ok(input.plan)
     }
 
     /// Sorts and limits the rows, and computes the result.

@@ -50,11 +50,11 @@ fn to_text(value: &Value) -> Option<String> {
 /// Writes a value as PostgreSQL does, so that equal values are equal texts.
 fn to_canonical_json(value: &Value) -> String {
     match value {
-        Value::Array(contents) => {
-            format!("[{}]", contents.iter().map(to_canonical_json).collect::<Vec<_>>().join(", "))
+        Value::Array(children) => {
+            format!("[{}]", children.iter().map(to_canonical_json).collect::<Vec<_>>().join(", "))
         }
-        Value::Object(contents) => {
-            let mut members: Vec<_> = contents.iter().collect();
+        Value::Object(children) => {
+            let mut members: Vec<_> = children.iter().collect();
             members.sort_by_key(|(name, _)| (name.len(), *name));
             let member = |(name, value): &(&String, &Value)| {
                 format!("{}: {}", Value::from(name.as_str()), to_canonical_json(value))

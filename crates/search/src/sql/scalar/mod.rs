@@ -204,8 +204,9 @@ impl ScalarBuilder {
         // If numbers are mixed with a label such as 'total', all become texts. A number that is out of range is an
         // error instead.
         let mut numbers = terms.iter().filter_map(|term| term.as_text()?.parse().ok());
-        let has_label = kind.is_number() && numbers.all(f64::is_finite);
-        let terms = convert(kind).or_else(|error| if has_label { convert(SqlType::Text) } else { Err(error) })?;
+        let may_fall_back_to_text = kind.is_number() && numbers.all(f64::is_finite);
+        let terms =
+            convert(kind).or_else(|error| if may_fall_back_to_text { convert(SqlType::Text) } else { Err(error) })?;
         let mut style = ValueStyle::from_operands(kind, &terms);
         style.form = preserved_form.unwrap_or(style.form);
         Ok(terms.into_iter().map(|term| Term { style, ..term }).collect())

@@ -335,7 +335,7 @@ mod tests {
 
         /// Covers long numbers, which the generated queries do not have.
         #[test]
-        fn arithmetic_agrees_with_bigdecimal(
+        fn sql_numeric_arithmetic_agrees_with_bigdecimal(
             a in arbitrary_numeric(), b in arbitrary_numeric(), digits in -45..40_i64
         ) {
             let nearest = |number: BigDecimal, scale| number.with_scale_round(scale, RoundingMode::HalfUp);

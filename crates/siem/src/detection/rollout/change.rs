@@ -34,7 +34,7 @@ pub(crate) struct PhaseChange {
     /// The identity of the first changed rules.
     set: RuleSetId,
     rules: Vec<Arc<str>>,
-    faults: Vec<AbortReason>,
+    abort_reasons: Vec<AbortReason>,
 }
 
 impl PhaseChange {
@@ -42,9 +42,14 @@ impl PhaseChange {
         kind: PhaseChangeKind,
         set: RuleSetId,
         rules: impl IntoIterator<Item = &'a Arc<str>>,
-        fault: Option<AbortReason>,
+        abort_reason: Option<AbortReason>,
     ) -> Self {
-        Self { kind, set, rules: rules.into_iter().cloned().collect(), faults: fault.into_iter().collect() }
+        Self {
+            kind,
+            set,
+            rules: rules.into_iter().cloned().collect(),
+            abort_reasons: abort_reason.into_iter().collect(),
+        }
     }
 
     /// Replaces the ids of the first rules by their names.
@@ -63,13 +68,13 @@ impl PhaseChange {
             return Err(other);
         }
         self.rules.extend(other.rules);
-        self.faults.extend(other.faults);
+        self.abort_reasons.extend(other.abort_reasons);
         Ok(())
     }
 
     /// Returns whether the rollout failed, as opposed to being replaced or reverted by newer rules.
     fn is_failure(&self) -> bool {
-        self.faults.iter().any(|fault| !fault.is_intended())
+        self.abort_reasons.iter().any(|abort_reason| !abort_reason.is_intended())
     }
 
     /// Returns the reason why the new rules failed, or `None` if they did not.
@@ -78,7 +83,8 @@ impl PhaseChange {
     }
 
     fn reasons(&self) -> String {
-        let mut texts: Vec<Arc<str>> = self.faults.iter().map(|fault| fault_text(fault).into()).collect();
+        let mut texts: Vec<Arc<str>> =
+            self.abort_reasons.iter().map(|abort_reason| abort_reason_text(abort_reason).into()).collect();
         texts.dedup();
         join_first(&texts, "; ")
     }
@@ -113,10 +119,10 @@ fn join_first(texts: &[Arc<str>], separator: &str) -> String {
     }
 }
 
-pub(super) fn fault_text(fault: &AbortReason) -> String {
-    match fault {
+pub(super) fn abort_reason_text(abort_reason: &AbortReason) -> String {
+    match abort_reason {
         AbortReason::InvalidRules { documents } => format!("{documents} documents were refused"),
-        AbortReason::Failed { rule, reason: why } => format!("{rule} failed: {why}"),
+        AbortReason::Failed { rule, reason } => format!("{rule} failed: {reason}"),
         AbortReason::TooManyAlerts { rule, alerts, allowed } => {
             format!("{rule} raised, or would have raised, {alerts} alerts where {allowed} are allowed")
         }
@@ -140,7 +146,7 @@ impl fmt::Display for PhaseChange {
         if !self.rules.is_empty() {
             write!(formatter, ": {}", join_first(&self.rules, ", "))?;
         }
-        if !self.faults.is_empty() {
+        if !self.abort_reasons.is_empty() {
             write!(formatter, " ({})", self.reasons())?;
         }
         Ok(())

@@ -149,8 +149,8 @@ impl Rollouts {
         self.groups.retain_mut(|group| match differences.reconcile(group) {
             Reconciliation::Continue => true,
             Reconciliation::EndSilently => false,
-            Reconciliation::End(kind, fault) => {
-                changes.push(group.change(kind, Some(fault)));
+            Reconciliation::End(kind, reason) => {
+                changes.push(group.change(kind, Some(reason)));
                 false
             }
         });
@@ -176,10 +176,10 @@ impl Rollouts {
     }
 
     pub(crate) fn held_back(&self) -> Vec<HeldBackGroup> {
-        let held_back = |RuleGroup { ids, before_version, new_hash: now, failure, .. }: &RuleGroup| HeldBackGroup {
+        let held_back = |RuleGroup { ids, before_version, new_hash, failure, .. }: &RuleGroup| HeldBackGroup {
             ids: ids.clone(),
             before_version: *before_version,
-            new_hash: *now,
+            new_hash: *new_hash,
             failure: failure.clone(),
         };
         self.groups.iter().filter(|group| group.is_held_back()).map(held_back).collect()
@@ -344,8 +344,8 @@ impl Rollouts {
     fn step_all(&mut self, now_ms: u64, input: impl Fn(&RuleGroup) -> Option<Input>) {
         let mut changes = Vec::new();
         for group in &mut self.groups {
-            if let Some((kind, fault)) = input(group).and_then(|input| group.step(now_ms, input)) {
-                changes.push(group.change(kind, fault));
+            if let Some((kind, reason)) = input(group).and_then(|input| group.step(now_ms, input)) {
+                changes.push(group.change(kind, reason));
             }
         }
         if !changes.is_empty() {
@@ -394,9 +394,9 @@ impl Rollouts {
         }
         if !Arc::ptr_eq(&detector.shared_rules(), &self.active) {
             let rules = Arc::clone(&self.active);
-            let detection::engine::ReloadSummary { retained: carried, keys, started: begun, dropped } =
+            let detection::engine::ReloadSummary { retained, keys, started, dropped } =
                 detector.reload_with(rules, old.as_ref());
-            tracing::info!(carried, keys, begun, dropped, "the active rules have changed");
+            tracing::info!(retained, keys, started, dropped, "the active rules have changed");
         }
     }
 

@@ -3,7 +3,7 @@
 //! Its rollout has two phases: in shadow its alerts are only counted, and then it is active but watched. It is held
 //! back, so that its previous rules stay active, while it is in shadow and after it has failed.
 
-use super::change::{PhaseChange, PhaseChangeKind, fault_text};
+use super::change::{PhaseChange, PhaseChangeKind, abort_reason_text};
 use super::saved::WatchedGroup;
 use crate::detection::status::RulePhase;
 use crate::rules::snapshot::Forecasts;
@@ -74,13 +74,13 @@ impl RuleGroup {
         let change = match effects.pop()? {
             Effect::Shadow(_) => (PhaseChangeKind::Shadow, None),
             Effect::Promote(_) => (PhaseChangeKind::Active, None),
-            Effect::RollBack { reason: fault, .. } => (PhaseChangeKind::RolledBack, Some(fault)),
-            Effect::Discard { reason: fault, .. } => (PhaseChangeKind::Discarded, Some(fault)),
+            Effect::RollBack { reason, .. } => (PhaseChangeKind::RolledBack, Some(reason)),
+            Effect::Discard { reason, .. } => (PhaseChangeKind::Discarded, Some(reason)),
             Effect::Settled(_) => (PhaseChangeKind::Settled, None),
         };
         self.is_applied = false;
         self.is_settled = matches!(change.0, PhaseChangeKind::Settled);
-        self.failure = change.1.as_ref().map(fault_text);
+        self.failure = change.1.as_ref().map(abort_reason_text);
         Some(change)
     }
 
@@ -100,8 +100,8 @@ impl RuleGroup {
         Self { before_version, rollout, is_applied: true, ..self }
     }
 
-    pub fn change(&self, kind: PhaseChangeKind, fault: Option<AbortReason>) -> PhaseChange {
-        PhaseChange::new(kind, self.new_hash, &self.alerting_rules, fault)
+    pub fn change(&self, kind: PhaseChangeKind, reason: Option<AbortReason>) -> PhaseChange {
+        PhaseChange::new(kind, self.new_hash, &self.alerting_rules, reason)
     }
 
     /// Returns the forecast of the group's rules. The rest of the forecast is not kept.

@@ -110,7 +110,7 @@ fn new_rules_run_in_shadow_then_activate() {
 }
 
 #[test]
-fn unrelated_edit_does_not_affect_rollout() {
+fn editing_other_rules_does_not_affect_running_rollout() {
     let mut shard = TestShard::new(door_rules(&["d1"]), limits(10_000));
     shard.propose(0, &door_rules(&["d1", "d2"]));
     assert_eq!(shard.apply_changes(), ["on trial in shadow: d2"]);
@@ -135,7 +135,7 @@ fn unrelated_edit_does_not_affect_rollout() {
 }
 
 #[test]
-fn noisy_rule_does_not_block_other_rules() {
+fn noisy_rule_does_not_block_rollout_of_other_rules() {
     let mut shard = TestShard::new(door_rules(&["d1"]), limits(10_000));
     let new = door_rules(&["d1", "d2", "d3"]);
     shard.propose(0, &new);
@@ -230,7 +230,7 @@ fn coverage_alerts_do_not_trigger_rollback() {
 }
 
 #[test]
-fn rules_stay_in_shadow_until_forecast_decides() {
+fn new_rules_stay_in_shadow_until_forecast_arrives() {
     for (expected, change) in [(24_000, "in charge"), (0, "discarded")] {
         let old = threshold_rules(3);
         let new = threshold_rules(1);
@@ -272,7 +272,7 @@ fn noisy_active_rules_are_rolled_back() {
 }
 
 #[test]
-fn watched_rules_can_change_again() {
+fn rules_can_be_edited_again_during_watch_phase() {
     let sets = [threshold_rules(3), threshold_rules(4), threshold_rules(5)];
     let mut shard = TestShard::new(Arc::clone(&sets[0]), limits(10_000));
     for (index, now_ms) in [(1, 0), (2, 20_000)] {
@@ -285,7 +285,7 @@ fn watched_rules_can_change_again() {
 }
 
 #[test]
-fn revert_ends_rollout_in_either_phase() {
+fn reverting_rule_change_ends_rollout_in_either_phase() {
     let old = threshold_rules(3);
     let new = threshold_rules(4);
     let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
@@ -313,7 +313,7 @@ fn revert_ends_rollout_in_either_phase() {
 }
 
 #[test]
-fn same_semantic_hash_skips_rollout() {
+fn rule_edit_with_same_semantic_hash_activates_immediately() {
     let old = threshold_rules(2);
     let new = threshold_rules_with(2, "high", "");
     let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
@@ -371,7 +371,7 @@ fn action_sequences() -> impl Strategy<Value = Vec<ShardAction>> {
 
 proptest! {
     #[test]
-    fn random_actions_converge_on_requested_rules(actions in action_sequences()) {
+    fn rollout_ends_active_or_rejected_after_random_actions(actions in action_sequences()) {
         let sets = [
             threshold_rules(1), threshold_rules(3), threshold_rules(4), threshold_rules_with(3, "high", ""), threshold_rules_with(4, "low", "shadow: true\n"),
             threshold_rules_with(1, "low", "shadow: true\n"),

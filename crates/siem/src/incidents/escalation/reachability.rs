@@ -28,9 +28,9 @@ pub(crate) fn paged_addresses(config: &EscalationConfig, sink: &dyn Sink) -> Opt
     let samples = config.policies.iter().flat_map(|policy| {
         config.reachable_channels(policy).into_iter().flat_map(move |(_, channel)| sample_pages(policy, &channel))
     });
-    let wanted: Vec<Notification> = samples.filter(|sample| sink.can_page() && sink.accepts(sample)).collect();
-    let addresses: BTreeSet<&String> = wanted.iter().flat_map(|sample| &sample.to).collect();
-    (!wanted.is_empty()).then(|| addresses.into_iter().cloned().collect())
+    let accepted: Vec<Notification> = samples.filter(|sample| sink.can_page() && sink.accepts(sample)).collect();
+    let addresses: BTreeSet<&String> = accepted.iter().flat_map(|sample| &sample.to).collect();
+    (!accepted.is_empty()).then(|| addresses.into_iter().cloned().collect())
 }
 
 fn channel_name(channel: &Channel) -> &'static str {
@@ -83,7 +83,7 @@ mod tests {
 
     struct FakeSink {
         can_page: bool,
-        wants: fn(&Notification) -> bool,
+        filter: fn(&Notification) -> bool,
     }
 
     #[async_trait]
@@ -92,7 +92,7 @@ mod tests {
             "takes"
         }
         fn accepts(&self, notification: &Notification) -> bool {
-            (self.wants)(notification)
+            (self.filter)(notification)
         }
         fn can_page(&self) -> bool {
             self.can_page
@@ -102,13 +102,13 @@ mod tests {
         }
     }
 
-    fn unreachable_with(can_page: bool, wants: fn(&Notification) -> bool) -> Vec<String> {
+    fn unreachable_with(can_page: bool, filter: fn(&Notification) -> bool) -> Vec<String> {
         let text = "version = 1\n[[webhook]]\nname = \"pager\"\nurl = \"https://pager.example\"\n\
             [[person]]\nlogin = \"ann\"\nemail = \"ann@example.org\"\n\
             [[policy]]\nname = \"all\"\nseverity_min = \"medium\"\nfallback = [\"webhook:pager\"]\n\
             [[policy.step]]\nnotify = [\"person:ann\"]\nacknowledge_within = \"5m\"\n";
         let config = incidents::escalation::parse("t", text.as_bytes()).unwrap();
-        let sinks = [Arc::new(FakeSink { can_page, wants }) as Arc<dyn Sink>];
+        let sinks = [Arc::new(FakeSink { can_page, filter }) as Arc<dyn Sink>];
         unreachable_contacts(&config, &sinks).into_iter().map(|(_, contact)| contact).collect()
     }
 

@@ -112,7 +112,7 @@ impl Drop for GaugeGuard {
 /// or `next_due_ms` is reached.
 #[derive(Default)]
 struct EscalationPlanner {
-    read_at: Option<VersionVector>,
+    last_read_vector: Option<VersionVector>,
     next_due_ms: u64,
     /// The escalation policies and their revision.
     policy: Option<(u64, EscalationConfig)>,
@@ -159,7 +159,7 @@ impl EscalationPlanner {
         let now_ms = node.now_ms();
         // Read before the records, which are therefore at least as new.
         let vector = node.home_group().machine.vector(node.tenant_partition(TenantId::PLATFORM));
-        if self.read_at.as_ref() != Some(&vector) || now_ms >= self.next_due_ms {
+        if self.last_read_vector.as_ref() != Some(&vector) || now_ms >= self.next_due_ms {
             match self.plan(task, &node, now_ms).await {
                 Ok((steps, reminders, next_ms)) => {
                     let mut all_stored = true;
@@ -170,7 +170,7 @@ impl EscalationPlanner {
                         store_reminders(lease, reminders).await?;
                     }
                     // If a step was not stored, everything is planned again from the current state.
-                    self.read_at = Some(vector).filter(|_| all_stored);
+                    self.last_read_vector = Some(vector).filter(|_| all_stored);
                     self.next_due_ms = next_ms;
                 }
                 Err(error) => {

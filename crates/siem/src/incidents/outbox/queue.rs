@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn backoff_honours_retry_after() {
+    fn outbox_backoff_honours_retry_after_of_sink() {
         for lane in [Lane::Pages, Lane::Other] {
             let mut queue = OutboxQueue::new(lane);
             ["ann", "bob"].into_iter().for_each(|key| queue.push(item(key, 0)));
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn bursts_are_batched_without_delaying_single_pages() {
+    fn outbox_batches_page_bursts_without_delaying_single_pages() {
         let page = |key: &str, receiver: &str, burst_size: usize| {
             let mut item = item(&format!("page/{key}"), 0);
             item.notification.body = serde_json::json!({
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn full_queue_evicts_pages_but_blocks_other_lane() {
+    fn full_outbox_evicts_oldest_page_but_keeps_other_notifications() {
         for (lane, evicts) in [(Lane::Pages, true), (Lane::Other, false)] {
             let mut queue = OutboxQueue::new(lane);
             for number in 0..=POSTPONED_MAX as u64 {
@@ -366,7 +366,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_notification_is_delivered_once(responses in proptest::collection::vec(any::<bool>(), 0..60)) {
+        fn outbox_delivers_every_notification_once_despite_failures(responses in proptest::collection::vec(any::<bool>(), 0..60)) {
             let mut queue = OutboxQueue::new(Lane::Pages);
             (0..20).for_each(|number| queue.push(item(&number.to_string(), 0)));
             let mut delivered = Vec::new();

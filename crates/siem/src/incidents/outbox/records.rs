@@ -36,14 +36,14 @@ impl NotificationVariants {
         Self { primary: Notification::from_alert(alert), shared }
     }
 
-    fn choose(self, wants: impl Fn(&Notification) -> bool) -> Option<Notification> {
-        if wants(&self.primary) {
+    fn choose(self, accepts: impl Fn(&Notification) -> bool) -> Option<Notification> {
+        if accepts(&self.primary) {
             return Some(self.primary);
         }
         // The sink's filter must name the tenant. A sink whose filter merely excludes the platform's alerts gets
         // neither variant.
         self.shared.filter(|candidate| {
-            wants(candidate) && !wants(&Notification { tenant: String::new(), ..candidate.clone() })
+            accepts(candidate) && !accepts(&Notification { tenant: String::new(), ..candidate.clone() })
         })
     }
 
@@ -57,11 +57,11 @@ impl NotificationVariants {
 pub(super) async fn from_entry(
     cache: &IncidentCache,
     entry: &ChangeLogEntry,
-    wants: impl Fn(&Notification) -> bool,
+    accepts: impl Fn(&Notification) -> bool,
 ) -> ApiResult<Vec<Notification>> {
     let Some(json) = entry.text(JSON_FIELD) else { return Ok(Vec::new()) };
     let variants = from_json(cache, &SourceRecord { table: entry.table, key: entry.key.clone() }, json).await?;
-    Ok(variants.into_iter().filter_map(|variants| variants.choose(&wants)).collect())
+    Ok(variants.into_iter().filter_map(|variants| variants.choose(&accepts)).collect())
 }
 
 /// Rebuilds a postponed or rejected notification, unless its record is gone.
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn unfiltered_sink_gets_only_platform_variant() {
+    fn unfiltered_sink_gets_no_tenant_copy_of_shared_alert() {
         assert_eq!(alert_variants(SHARED_TAG, &["acme"], None).choose(|_| true).unwrap().tenant, "platform");
         assert_eq!(
             alert_variants(SHARED_TAG, &["acme"], None).choose(|candidate| candidate.tenant != "platform"),
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_keeps_tenant_of_first_attempt() {
+    fn retried_notification_keeps_tenant_of_first_attempt() {
         for tenant in ["acme", "platform"] {
             let first =
                 alert_variants(SHARED_TAG, &["acme"], None).choose(|candidate| candidate.tenant == tenant).unwrap();

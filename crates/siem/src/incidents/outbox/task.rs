@@ -54,7 +54,7 @@ impl Outbox {
         [Lane::Pages, Lane::Other].map(|lane| Self { sink: Arc::clone(sink), lane, cache: Arc::clone(cache) })
     }
 
-    fn wants(&self, notification: &Notification) -> bool {
+    fn accepts(&self, notification: &Notification) -> bool {
         self.is_in_lane(notification) && self.sink.accepts(notification)
     }
 
@@ -111,7 +111,7 @@ struct NotificationSender<'a> {
     writes: Vec<RecordTransaction>,
     inputs: Vec<IncidentInput>,
     /// The platform's version vector when rejected notifications were last checked for replay requests.
-    replays_read_at: Option<VersionVector>,
+    replay_check_vector: Option<VersionVector>,
 }
 
 impl<'a> NotificationSender<'a> {
@@ -129,7 +129,7 @@ impl<'a> NotificationSender<'a> {
             postponed: BTreeSet::new(),
             writes: Vec::new(),
             inputs: Vec::new(),
-            replays_read_at: None,
+            replay_check_vector: None,
             lease,
         };
         while let Err(error) = sender.restore().await {
@@ -195,7 +195,7 @@ impl<'a> NotificationSender<'a> {
         let node = Arc::clone(&self.lease.node);
         // Read before the records, which are therefore at least as new.
         let vector = node.home_group().machine.vector(node.tenant_partition(TenantId::PLATFORM));
-        if self.replays_read_at.as_ref() != Some(&vector) {
+        if self.replay_check_vector.as_ref() != Some(&vector) {
             let sink = self.outbox.sink.name();
             let is_replay =
                 |candidate: &RejectedNotification| candidate.is_replay_requested && candidate.region == node.region.id;
@@ -206,7 +206,7 @@ impl<'a> NotificationSender<'a> {
                     self.queue.push(QueueItem::new(rejection.source, notification, node.now_ms()));
                 }
             }
-            self.replays_read_at = Some(vector);
+            self.replay_check_vector = Some(vector);
         }
         let result = change_log::read_after(&node, self.position);
         let (entries, end) = result.map_err(|error| internal_problem("the change log cannot be read", &error))?;
@@ -216,9 +216,11 @@ impl<'a> NotificationSender<'a> {
         let may_be_in_lane =
             |candidate: &&ChangeLogEntry| self.outbox.lane == Lane::Other || candidate.table == platform::NOTIFICATIONS;
         for candidate in entries.iter().filter(may_be_in_lane).filter(|candidate| candidate.at_ms >= self.since_ms) {
-            for built in from_entry(&outbox.cache, candidate, |built| outbox.wants(built)).await? {
+            for notification in
+                from_entry(&outbox.cache, candidate, |notification| outbox.accepts(notification)).await?
+            {
                 let source = SourceRecord { table: candidate.table, key: candidate.key.clone() };
-                items.push(QueueItem::new(source, built, node.now_ms()));
+                items.push(QueueItem::new(source, notification, node.now_ms()));
             }
         }
         self.has_queued |= !items.is_empty();
@@ -261,15 +263,15 @@ impl<'a> NotificationSender<'a> {
         }
         sendable.iter().for_each(|item| self.on_accepted(&node, item));
         // `sendable` now has the accepted ones. An error is about the first of `rest`; the others were not attempted.
-        let Err(refused) = outcome else { return self.queue.put_back(rest) };
+        let Err(sink_error) = outcome else { return self.queue.put_back(rest) };
         if rest.is_empty() {
             return;
         }
         let item = rest.remove(0);
         self.queue.put_back(rest);
-        match refused {
+        match sink_error {
             SinkError::Permanent(reason) => self.on_rejected(&node, item.with_error(reason)),
-            refused => self.postpone(&node, vec![item], &refused),
+            sink_error => self.postpone(&node, vec![item], &sink_error),
         }
     }
 
@@ -285,14 +287,14 @@ impl<'a> NotificationSender<'a> {
             Err(SinkError::Permanent(reason)) => {
                 items.into_iter().for_each(|item| self.on_rejected(node, item.with_error(reason.clone())));
             }
-            Err(refused) => self.postpone(node, items, &refused),
+            Err(sink_error) => self.postpone(node, items, &sink_error),
         }
     }
 
     /// Postpones notifications that the sink does not accept now. The lane backs off too, unless only these failed.
-    fn postpone(&mut self, node: &Node, items: Vec<QueueItem>, refused: &SinkError) {
-        let Some((wait, reason)) = refused.retry_hint() else { return };
-        let is_item_error = matches!(refused, SinkError::TemporaryForItem(_));
+    fn postpone(&mut self, node: &Node, items: Vec<QueueItem>, sink_error: &SinkError) {
+        let Some((wait, reason)) = sink_error.retry_hint() else { return };
+        let is_item_error = matches!(sink_error, SinkError::TemporaryForItem(_));
         if is_item_error {
             self.queue.reset_backoff()
         } else {
@@ -418,10 +420,10 @@ impl<'a> NotificationSender<'a> {
     }
 
     /// Stores the sink's response in the ticket that the notification is about, if any.
-    fn record_ticket(&mut self, node: &Node, notification: &Notification, refused: Option<String>) {
+    fn record_ticket(&mut self, node: &Node, notification: &Notification, rejection: Option<String>) {
         if notification.topic == Topic::Ticket {
             let draft = platform_draft(node, audit::Action::TicketUpdate, notification.key.clone());
-            self.writes.extend(sink_response_write(node, self.outbox.sink.name(), notification, refused, &draft));
+            self.writes.extend(sink_response_write(node, self.outbox.sink.name(), notification, rejection, &draft));
         }
     }
 

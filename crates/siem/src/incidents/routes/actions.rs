@@ -54,7 +54,7 @@ struct ActionRequest {
     topic: Arc<Incidents>,
     requester: Requester,
     id: IdPath,
-    head: ReadHeaders,
+    headers: ReadHeaders,
 }
 
 impl FromRequestParts<Arc<Incidents>> for ActionRequest {
@@ -63,14 +63,19 @@ impl FromRequestParts<Arc<Incidents>> for ActionRequest {
         let requester = Requester::from_request_parts(parts, topic).await?;
         let id = IdPath::from_request_parts(parts, topic).await?;
         NoQuery::from_request_parts(parts, topic).await?;
-        Ok(Self { topic: Arc::clone(topic), requester, id, head: ReadHeaders::from_request_parts(parts, topic).await? })
+        Ok(Self {
+            topic: Arc::clone(topic),
+            requester,
+            id,
+            headers: ReadHeaders::from_request_parts(parts, topic).await?,
+        })
     }
 }
 
 impl ActionRequest {
     async fn execute(self, action: IncidentAction) -> ApiResult<Response> {
-        let Self { topic, requester, id, head } = self;
-        let precondition = head.conditions.into_precondition();
+        let Self { topic, requester, id, headers } = self;
+        let precondition = headers.conditions.into_precondition();
         if matches!(precondition, Precondition::Absent | Precondition::Differs(_) | Precondition::ExistsOtherwise(_)) {
             return Err(Problem::invalid("If-None-Match", "not supported for actions: use If-Match"));
         }
@@ -112,31 +117,31 @@ fn check_count(field: &str, items: &[String]) -> Result<(), Problem> {
 /// Stops the notifications about it until its severity rises or it is reopened.
 #[utoipa::path(post, path = "/v1/incidents/{id}/acknowledge", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     responses((status = 200, body = IncidentView)))]
-async fn acknowledge(target: ActionRequest) -> ApiResult<Response> {
-    target.execute(IncidentAction::Acknowledge).await
+async fn acknowledge(action_request: ActionRequest) -> ApiResult<Response> {
+    action_request.execute(IncidentAction::Acknowledge).await
 }
 
 /// Assign an incident to a user
 #[utoipa::path(post, path = "/v1/incidents/{id}/assign", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Assign, responses((status = 200, body = IncidentView)))]
-async fn assign(target: ActionRequest, request: Json<Assign>) -> ApiResult<Response> {
+async fn assign(action_request: ActionRequest, request: Json<Assign>) -> ApiResult<Response> {
     check_reason("assignee", &request.value.assignee)?;
-    target.execute(IncidentAction::Assign(request.value)).await
+    action_request.execute(IncidentAction::Assign(request.value)).await
 }
 
 /// Remove the assignee of an incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/unassign", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     responses((status = 200, body = IncidentView)))]
-async fn unassign(target: ActionRequest) -> ApiResult<Response> {
-    target.execute(IncidentAction::Unassign).await
+async fn unassign(action_request: ActionRequest) -> ApiResult<Response> {
+    action_request.execute(IncidentAction::Unassign).await
 }
 
 /// Comment on an incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/comments", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Comment, responses((status = 200, body = IncidentView)))]
-async fn comment(target: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
+async fn comment(action_request: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
     check_text("text", &request.value.text)?;
-    target.execute(IncidentAction::Comment(request.value)).await
+    action_request.execute(IncidentAction::Comment(request.value)).await
 }
 
 /// Change the status of an incident
@@ -145,25 +150,25 @@ async fn comment(target: ActionRequest, request: Json<Comment>) -> ApiResult<Res
 /// reason.
 #[utoipa::path(post, path = "/v1/incidents/{id}/status", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = SetStatus, responses((status = 200, body = IncidentView)))]
-async fn set_status(target: ActionRequest, request: Json<SetStatus>) -> ApiResult<Response> {
+async fn set_status(action_request: ActionRequest, request: Json<SetStatus>) -> ApiResult<Response> {
     check_optional_reason(request.value.why.as_deref())?;
-    target.execute(IncidentAction::SetStatus(request.value)).await
+    action_request.execute(IncidentAction::SetStatus(request.value)).await
 }
 
 /// Set the severity of an incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/severity", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = SetSeverity, responses((status = 200, body = IncidentView)))]
-async fn set_severity(target: ActionRequest, request: Json<SetSeverity>) -> ApiResult<Response> {
+async fn set_severity(action_request: ActionRequest, request: Json<SetSeverity>) -> ApiResult<Response> {
     check_optional_reason(request.value.why.as_deref())?;
-    target.execute(IncidentAction::SetSeverity(request.value)).await
+    action_request.execute(IncidentAction::SetSeverity(request.value)).await
 }
 
 /// Set the priority of an incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/priority", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = SetPriority, responses((status = 200, body = IncidentView)))]
-async fn set_priority(target: ActionRequest, request: Json<SetPriority>) -> ApiResult<Response> {
+async fn set_priority(action_request: ActionRequest, request: Json<SetPriority>) -> ApiResult<Response> {
     check_optional_reason(request.value.why.as_deref())?;
-    target.execute(IncidentAction::SetPriority(request.value)).await
+    action_request.execute(IncidentAction::SetPriority(request.value)).await
 }
 
 /// Write the post-mortem of an incident
@@ -171,9 +176,9 @@ async fn set_priority(target: ActionRequest, request: Json<SetPriority>) -> ApiR
 /// A later one replaces it; the history keeps both.
 #[utoipa::path(post, path = "/v1/incidents/{id}/post-mortem", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Comment, responses((status = 200, body = IncidentView)))]
-async fn post_mortem(target: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
+async fn post_mortem(action_request: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
     check_text("text", &request.value.text)?;
-    target.execute(IncidentAction::PostMortem(request.value)).await
+    action_request.execute(IncidentAction::PostMortem(request.value)).await
 }
 
 /// Close an incident
@@ -182,7 +187,7 @@ async fn post_mortem(target: ActionRequest, request: Json<Comment>) -> ApiResult
 /// before. Refused while a reporting deadline is open.
 #[utoipa::path(post, path = "/v1/incidents/{id}/close", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Close, responses((status = 200, body = IncidentView)))]
-async fn close(target: ActionRequest, request: Json<Close>) -> ApiResult<Response> {
+async fn close(action_request: ActionRequest, request: Json<Close>) -> ApiResult<Response> {
     match (&request.value.cause, &request.value.actions) {
         (Some(cause), Some(actions)) => {
             check_text("cause", cause)?;
@@ -196,7 +201,7 @@ async fn close(target: ActionRequest, request: Json<Close>) -> ApiResult<Respons
             ));
         }
     }
-    target.execute(IncidentAction::Close(request.value)).await
+    action_request.execute(IncidentAction::Close(request.value)).await
 }
 
 /// Merge incidents into this one
@@ -204,27 +209,27 @@ async fn close(target: ActionRequest, request: Json<Close>) -> ApiResult<Respons
 /// Each merge is a separate change that can be undone. If one of them is refused, the previous ones remain.
 #[utoipa::path(post, path = "/v1/incidents/{id}/merge", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Merge, responses((status = 200, body = IncidentView)))]
-async fn merge(target: ActionRequest, request: Json<Merge>) -> ApiResult<Response> {
+async fn merge(action_request: ActionRequest, request: Json<Merge>) -> ApiResult<Response> {
     check_count("incidents", &request.value.incidents)?;
     check_optional_reason(request.value.why.as_deref())?;
-    target.execute(IncidentAction::Merge(request.value)).await
+    action_request.execute(IncidentAction::Merge(request.value)).await
 }
 
 /// Move some alerts to a new incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/split", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Split, responses((status = 200, body = IncidentView)))]
-async fn split(target: ActionRequest, request: Json<Split>) -> ApiResult<Response> {
+async fn split(action_request: ActionRequest, request: Json<Split>) -> ApiResult<Response> {
     check_count("alerts", &request.value.alerts)?;
     check_optional_reason(request.value.why.as_deref())?;
-    target.execute(IncidentAction::Split(request.value)).await
+    action_request.execute(IncidentAction::Split(request.value)).await
 }
 
 /// Undo a merge, a split or an undo
 #[utoipa::path(post, path = "/v1/incidents/{id}/undo", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Undo, responses((status = 200, body = IncidentView)))]
-async fn undo(target: ActionRequest, request: Json<Undo>) -> ApiResult<Response> {
+async fn undo(action_request: ActionRequest, request: Json<Undo>) -> ApiResult<Response> {
     check_reason("why", &request.value.why)?;
-    target.execute(IncidentAction::Undo(request.value)).await
+    action_request.execute(IncidentAction::Undo(request.value)).await
 }
 
 /// Mute the notifications of an incident for a while
@@ -232,16 +237,16 @@ async fn undo(target: ActionRequest, request: Json<Undo>) -> ApiResult<Response>
 /// Its risk is still computed, and a rise in severity still notifies people.
 #[utoipa::path(post, path = "/v1/incidents/{id}/suppress", operation_id = "suppress", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = MuteIncident, responses((status = 200, body = IncidentView)))]
-async fn mute_incident(target: ActionRequest, request: Json<MuteIncident>) -> ApiResult<Response> {
+async fn mute_incident(action_request: ActionRequest, request: Json<MuteIncident>) -> ApiResult<Response> {
     check_reason("why", &request.value.why)?;
-    target.execute(IncidentAction::Mute(request.value)).await
+    action_request.execute(IncidentAction::Mute(request.value)).await
 }
 
 /// Unmute the notifications of an incident
 #[utoipa::path(post, path = "/v1/incidents/{id}/unsuppress", operation_id = "unsuppress", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     responses((status = 200, body = IncidentView)))]
-async fn unmute_incident(target: ActionRequest) -> ApiResult<Response> {
-    target.execute(IncidentAction::Unmute).await
+async fn unmute_incident(action_request: ActionRequest) -> ApiResult<Response> {
+    action_request.execute(IncidentAction::Unmute).await
 }
 
 /// Start a reporting deadline
@@ -249,26 +254,26 @@ async fn unmute_incident(target: ActionRequest) -> ApiResult<Response> {
 /// The time runs from the moment the incident became known. An incident cannot be closed while a deadline is open.
 #[utoipa::path(post, path = "/v1/incidents/{id}/clocks", operation_id = "start_clock", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = StartDeadline, responses((status = 200, body = IncidentView)))]
-async fn start_deadline(target: ActionRequest, request: Json<StartDeadline>) -> ApiResult<Response> {
+async fn start_deadline(action_request: ActionRequest, request: Json<StartDeadline>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
     check_optional_reason(request.value.why.as_deref())?;
-    target.execute(IncidentAction::StartDeadline(request.value)).await
+    action_request.execute(IncidentAction::StartDeadline(request.value)).await
 }
 
 /// Record that a report was made
 #[utoipa::path(post, path = "/v1/incidents/{id}/clocks/met", operation_id = "meet_clock", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = MeetDeadline, responses((status = 200, body = IncidentView)))]
-async fn meet_deadline(target: ActionRequest, request: Json<MeetDeadline>) -> ApiResult<Response> {
+async fn meet_deadline(action_request: ActionRequest, request: Json<MeetDeadline>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
     check_reason("reference", &request.value.reference)?;
-    target.execute(IncidentAction::MeetDeadline(request.value)).await
+    action_request.execute(IncidentAction::MeetDeadline(request.value)).await
 }
 
 /// Cancel a reporting deadline because no report is needed
 #[utoipa::path(post, path = "/v1/incidents/{id}/clocks/stopped", operation_id = "stop_clock", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = StopDeadline, responses((status = 200, body = IncidentView)))]
-async fn stop_deadline(target: ActionRequest, request: Json<StopDeadline>) -> ApiResult<Response> {
+async fn stop_deadline(action_request: ActionRequest, request: Json<StopDeadline>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
     check_reason("why", &request.value.why)?;
-    target.execute(IncidentAction::StopDeadline(request.value)).await
+    action_request.execute(IncidentAction::StopDeadline(request.value)).await
 }

@@ -27,9 +27,14 @@ pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
 /// Get the current escalation policy
 #[utoipa::path(get, path = "/v1/escalation/policy", tag = "escalation", params(IfNoneMatchHeaderDoc),
     responses((status = 200, body = PolicyView, headers(("ETag" = String))), (status = 304)))]
-async fn policy(topic: State<Incidents>, requester: Requester, _: NoQuery, head: ReadHeaders) -> ApiResult<Response> {
+async fn policy(
+    topic: State<Incidents>,
+    requester: Requester,
+    _: NoQuery,
+    headers: ReadHeaders,
+) -> ApiResult<Response> {
     let view = topic.escalation_policy(&requester).await?;
-    json_with_etag(&view, Some(&view.etag), &head.conditions)
+    json_with_etag(&view, Some(&view.etag), &headers.conditions)
 }
 
 /// Replace the escalation policy
@@ -42,7 +47,7 @@ async fn apply_policy(
     topic: State<Incidents>,
     requester: Requester,
     _: NoQuery,
-    head: ReadHeaders,
+    headers: ReadHeaders,
     request: Json<ApplyPolicy>,
 ) -> ApiResult<Response> {
     let ApplyPolicy { text, why } = &request.value;
@@ -50,7 +55,7 @@ async fn apply_policy(
         return Err(Problem::invalid("text", format!("1 to {POLICY_BYTES_MAX} bytes of TOML")));
     }
     check_reason_size(why.as_ref())?;
-    let view = topic.apply_escalation_policy(&requester, request.value, head.conditions.into_precondition()).await?;
+    let view = topic.apply_escalation_policy(&requester, request.value, headers.conditions.into_precondition()).await?;
     json_with_etag(&view, Some(&view.etag), &ConditionalHeaders::default())
 }
 

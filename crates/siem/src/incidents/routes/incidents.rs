@@ -129,7 +129,7 @@ async fn incidents(
     topic: State<Incidents>,
     requester: Requester,
     Query(query): Query<IncidentQuery>,
-    head: ReadHeaders,
+    headers: ReadHeaders,
 ) -> ApiResult<Response> {
     let severity = query.severity.map(|severity| format!("{severity:?}"));
     let priority = query.priority.map(|priority| format!("{priority:?}"));
@@ -141,7 +141,7 @@ async fn incidents(
     let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "incidents", &parameters);
     let mut list = topic.list_incidents(&requester, &query.into_filter(&seal)?).await?;
     seal_next_position(&seal, &mut list.next);
-    json_with_etag(&list, None, &head.conditions)
+    json_with_etag(&list, None, &headers.conditions)
 }
 
 /// Get the revision of all incidents
@@ -182,10 +182,10 @@ async fn incident(
     requester: Requester,
     id: IdPath,
     _: NoQuery,
-    head: ReadHeaders,
+    headers: ReadHeaders,
 ) -> ApiResult<Response> {
     let view = topic.get_incident(&requester, &id.0).await?;
-    json_with_etag(&view, Some(&view.etag), &head.conditions)
+    json_with_etag(&view, Some(&view.etag), &headers.conditions)
 }
 
 /// Get the timeline of an incident: events, alerts and actions in chronological order
@@ -196,10 +196,10 @@ async fn incident_timeline(
     requester: Requester,
     id: IdPath,
     _: NoQuery,
-    head: ReadHeaders,
+    headers: ReadHeaders,
 ) -> ApiResult<Response> {
     let timeline = topic.incident_timeline(&requester, &id.0).await?;
-    json_with_etag(&timeline, None, &head.conditions)
+    json_with_etag(&timeline, None, &headers.conditions)
 }
 
 /// List the entities and rules whose notifications are muted

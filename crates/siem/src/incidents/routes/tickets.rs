@@ -95,10 +95,10 @@ async fn ticket(
     requester: Requester,
     id: IdPath,
     _: NoQuery,
-    head: ReadHeaders,
+    headers: ReadHeaders,
 ) -> ApiResult<Response> {
     let view = topic.get_ticket(&requester, &id.0).await?;
-    json_with_etag(&view, Some(&view.etag), &head.conditions)
+    json_with_etag(&view, Some(&view.etag), &headers.conditions)
 }
 
 /// Change a ticket
@@ -111,7 +111,7 @@ async fn change_ticket(
     requester: Requester,
     id: IdPath,
     _: NoQuery,
-    head: ReadHeaders,
+    headers: ReadHeaders,
     request: Json<ChangeTicket>,
 ) -> ApiResult<Response> {
     if request.value == ChangeTicket::default() {
@@ -122,6 +122,6 @@ async fn change_ticket(
     check_name_length("link", link.as_deref())?;
     check_name_length("unlink", unlink.as_deref())?;
     comment.as_deref().map_or(Ok(()), |comment| check_text("comment", comment))?;
-    let view = topic.change_ticket(&requester, &id.0, request.value, head.conditions.into_precondition()).await?;
+    let view = topic.change_ticket(&requester, &id.0, request.value, headers.conditions.into_precondition()).await?;
     json_with_etag(&view, Some(&view.etag), &ConditionalHeaders::default())
 }

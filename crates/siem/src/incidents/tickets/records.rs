@@ -52,9 +52,9 @@ pub(crate) fn load_ticket_changes(node: &Node) -> ApiResult<BTreeMap<String, Vec
 }
 
 /// Returns a change that follows the last one.
-pub(crate) fn new_ticket_change(node: &Node, last: Hlc, by: &str, act: TicketChangeKind) -> TicketChange {
+pub(crate) fn new_ticket_change(node: &Node, last: Hlc, by: &str, kind: TicketChangeKind) -> TicketChange {
     let hlc = last.advance(Hlc::new(node.now_ms(), 0));
-    TicketChange { hlc, region: node.region.id, version: VERSION, by: by.to_owned(), kind: act }
+    TicketChange { hlc, region: node.region.id, version: VERSION, by: by.to_owned(), kind }
 }
 
 /// Returns a ticket and the time of its last change.
@@ -129,11 +129,11 @@ pub(crate) fn sink_response_write(
     let (id, revision) = parse_key(&notification.key)?;
     let (_, last) = load_ticket(node, id).ok()?;
     let sink = sink.to_owned();
-    let act = match rejection {
+    let kind = match rejection {
         Some(reason) => TicketChangeKind::Failed { sink, revision, reason },
         None => TicketChangeKind::Sent { sink, revision },
     };
-    let change = new_ticket_change(node, last, OUTBOX_AUTHOR, act);
+    let change = new_ticket_change(node, last, OUTBOX_AUTHOR, kind);
     Some(platform_transaction(vec![put_change(id, &change).ok()?], draft.clone()))
 }
 

@@ -152,8 +152,8 @@ impl Incidents {
             &format!("{:x}-{}", last_change.bits(), self.node.region.id.get()),
         )
         .await?;
-        let wants = |sink: &&Arc<dyn Sink>| sink.accepts(&update);
-        let sinks = self.sinks.current().iter().filter(wants).map(|sink| sink.name().to_owned()).collect();
+        let accepts_update = |sink: &&Arc<dyn Sink>| sink.accepts(&update);
+        let sinks = self.sinks.current().iter().filter(accepts_update).map(|sink| sink.name().to_owned()).collect();
         let condition = head.version.map_or(WriteCondition::Absent, |version| WriteCondition::AtVersion(vec![version]));
         let head = TicketHead { last: last_change, sinks, ..TicketHead::default() };
         let view = ticket_view(ticket, &head)?;

@@ -104,7 +104,7 @@ pub(super) async fn run(options: RunOptions, world: &mut SimWorld, report: &mut 
     obligations::check_categories(&tenant_admin, &recipient).await?;
     obligations::check_retention(&tenant_admin, &platform_admin).await?;
     obligations::check_legal_hold(world, &tenant_admin, &platform_admin, &mut random).await?;
-    let files = ann_recordings(world, &tenant_admin);
+    let ann_files = ann_recordings(world, &tenant_admin);
     let mut retained_rows = bob_rows(world, &[Place::Versions, Place::Conflicts]);
     retained_rows.extend(restore_points[1].1.clone());
     // Requests go to the first node of a region.
@@ -117,7 +117,7 @@ pub(super) async fn run(options: RunOptions, world: &mut SimWorld, report: &mut 
         check_outage(&tenant_admin, &world.topology().ok_or("setup: no node")?.node_name(node)).await?;
     }
     inject_faults(world, &mut nemesis).await;
-    check_erasure(world, &tenant_admin, &retained_rows, &files).await?;
+    check_erasure(world, &tenant_admin, &retained_rows, &ann_files).await?;
     platform_admin.back_up().await?;
     let point = restore_points.iter().find(|(at_ms, _)| world.is_covered(Some(*at_ms)));
     if point.is_none() && !restore_points.iter().any(|(at_ms, _)| world.is_misdated(*at_ms)) {
@@ -130,7 +130,7 @@ pub(super) async fn run(options: RunOptions, world: &mut SimWorld, report: &mut 
     // If a wrong clock has dated a region's backups, it returns to an earlier state, which may be missing Bob's data.
     let retained_rows =
         point.filter(|_| !is_misdated).map(|(_, retained_rows)| retained_rows.clone()).unwrap_or_default();
-    check_erasure(world, &tenant_admin, &retained_rows, &files).await
+    check_erasure(world, &tenant_admin, &retained_rows, &ann_files).await
 }
 
 /// Moves the tenant to another group, or out of a region and back, which leaves its audit entries behind.
@@ -267,19 +267,20 @@ async fn check_erasure(
     world: &SimWorld,
     tenant_admin: &ApiUser,
     retained_rows: &BTreeSet<MarkedRow>,
-    files: &BTreeSet<String>,
+    ann_files: &BTreeSet<String>,
 ) -> Result<(), String> {
     let is_done = |list: &Value| {
         let result = verification(list);
         // A restore can bring back a number of Bob's that resembles Ann's, and that nobody has classified.
-        let is_bobs = |remains: &Value| {
+        let belongs_to_bob = |remains: &Value| {
             let reason = remains["why"].as_str().unwrap_or_default();
             reason == "they were removed from the request" || reason.contains("may be somebody else's")
         };
         // The audit log retains queries. The search for Ann was saved once, and deleted once.
         let is_query =
             |remains: &Value| remains["why"] == "entries cannot be changed" && remains["count"].as_u64() <= Some(2);
-        result["verified_ms"].is_u64() && json_items(&result["remains"]).all(|entry| is_bobs(entry) || is_query(entry))
+        result["verified_ms"].is_u64()
+            && json_items(&result["remains"]).all(|entry| belongs_to_bob(entry) || is_query(entry))
     };
     tenant_admin.send_until(0, ("GET", "/v1/erasures", Null), is_done).await?;
     for text in [ANN.marker, ANN.email, ANN.phones[0]] {
@@ -289,7 +290,7 @@ async fn check_erasure(
     retained_rows.difference(&remaining_rows).next().map_or(Ok(()), |row| Err(format!("stranger: {row} is gone")))?;
     let find_leftover = || {
         let mut blobs = world.node_ids().into_iter().flat_map(|node| world.blob_names(node));
-        let file = blobs.find(|name| files.contains(&name.id.to_string())).map(|name| format!("the file {name}"));
+        let file = blobs.find(|name| ann_files.contains(&name.id.to_string())).map(|name| format!("the file {name}"));
         let search =
             places_containing(world, ANN_SEARCH_NAME).contains(&Place::SavedSearches).then(|| "a saved search".into());
         file.or(search).map(|leftover| format!("subject: {leftover} is left"))

@@ -74,7 +74,7 @@ async fn time_between_backups(world: &SimWorld) -> u64 {
 }
 
 #[test]
-fn stale_region_cannot_start_restored_cluster() {
+fn region_with_stale_backups_cannot_seed_restored_cluster() {
     seeded_runtime(1).block_on(async {
         let mut world = cluster_with_cut_off_region().await;
         create_tenant(&world, "missed").await;
@@ -94,7 +94,7 @@ fn stale_region_cannot_start_restored_cluster() {
 }
 
 #[test]
-fn rebuild_invalidates_backups_of_unconfirmed_start() {
+fn disk_loss_invalidates_backups_taken_after_unconfirmed_restart() {
     for is_confirmed in [false, true] {
         seeded_runtime(1).block_on(async {
             let mut world = cluster_with_cut_off_region().await;

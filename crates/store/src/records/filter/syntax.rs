@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn parse_accepts_common_spellings() {
+    fn filter_parser_accepts_common_spellings() {
         let expected = FilterExpression::All(vec![
             comparison("city", CompareOp::Equal, Some("St. \"Gallen\"")),
             comparison("age", CompareOp::GreaterOrEqual, Some("-3")),
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn syntax_errors_explain_cause() {
+    fn filter_syntax_errors_explain_their_cause() {
         let long = vec!["a=1"; VALUES_MAX + 1].join(" AND ");
         let deep = "NOT (".repeat(9_999);
         let cases = [
@@ -351,7 +351,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_text_never_panics(text in "([ a(),:=\"*]|not|in|or|fold|\\PC){0,20}") {
+        fn filter_parser_never_panics(text in "([ a(),:=\"*]|not|in|or|fold|\\PC){0,20}") {
             let _ = parse(&text);
         }
     }

@@ -19,11 +19,11 @@ pub(super) struct IndexFit {
 }
 
 impl IndexFit {
-    pub fn new(columns: &[Column], tests: &[&Predicate]) -> Self {
-        let equal_count = equal_prefix(columns, tests).len();
+    pub fn new(columns: &[Column], predicates: &[&Predicate]) -> Self {
+        let equal_count = equal_prefix(columns, predicates).len();
         Self {
             equal_count,
-            has_range: columns.get(equal_count).is_some_and(|next| !range_tests(*next, tests).is_empty()),
+            has_range: columns.get(equal_count).is_some_and(|next| !range_predicates(*next, predicates).is_empty()),
         }
     }
 
@@ -34,9 +34,12 @@ impl IndexFit {
 }
 
 /// Returns the equalities on the leading columns of an index, in index order.
-pub(super) fn equal_prefix<'a>(columns: &[Column], tests: &[&'a Predicate]) -> Vec<&'a Predicate> {
+pub(super) fn equal_prefix<'a>(columns: &[Column], predicates: &[&'a Predicate]) -> Vec<&'a Predicate> {
     let equality = |column: &Column| {
-        tests.iter().copied().find(|test| test.compare == CompareOp::Equal && column.eq_ignore_direction(test.column()))
+        predicates
+            .iter()
+            .copied()
+            .find(|predicate| predicate.compare == CompareOp::Equal && column.eq_ignore_direction(predicate.column()))
     };
     columns.iter().map_while(equality).collect()
 }
@@ -46,26 +49,32 @@ pub(super) const fn is_range(compare: CompareOp) -> bool {
 }
 
 /// Returns the tests that narrow the range of a column.
-fn range_tests<'a>(column: Column, tests: &[&'a Predicate]) -> Vec<&'a Predicate> {
-    let matching =
-        tests.iter().copied().filter(|test| is_range(test.compare) && column.eq_ignore_direction(test.column()));
+fn range_predicates<'a>(column: Column, predicates: &[&'a Predicate]) -> Vec<&'a Predicate> {
+    let matching = predicates
+        .iter()
+        .copied()
+        .filter(|predicate| is_range(predicate.compare) && column.eq_ignore_direction(predicate.column()));
     match column.form.is_multi_valued() {
         // Each test may hold for another value, so only one counts: the longest prefix.
-        true => matching.max_by_key(|test| test.value.size_bytes()).into_iter().collect(),
+        true => matching.max_by_key(|predicate| predicate.value.size_bytes()).into_iter().collect(),
         false => matching.collect(),
     }
 }
 
 /// Returns index keys `from..to` that include all matching records, and maybe others; `None` is unbounded. In a
 /// multi-valued index, `for_overflow` selects between the records that have [`OVERFLOW_TAG`] and all others.
-pub(super) fn index_bounds(columns: &[Column], tests: &[&Predicate], for_overflow: bool) -> (Vec<u8>, Option<Vec<u8>>) {
+pub(super) fn index_bounds(
+    columns: &[Column],
+    predicates: &[&Predicate],
+    for_overflow: bool,
+) -> (Vec<u8>, Option<Vec<u8>>) {
     let mut prefix = Vec::new();
-    let equal = equal_prefix(columns, tests);
+    let equal = equal_prefix(columns, predicates);
     let overflows = |column: &Column| for_overflow && column.form.is_multi_valued();
-    for (column, test) in columns.iter().zip(&equal) {
+    for (column, predicate) in columns.iter().zip(&equal) {
         match overflows(column) {
             true => prefix.push(OVERFLOW_TAG),
-            false => append_column_value(&mut prefix, *column, &test.value),
+            false => append_column_value(&mut prefix, *column, &predicate.value),
         }
     }
     let next = columns.get(equal.len());
@@ -73,8 +82,8 @@ pub(super) fn index_bounds(columns: &[Column], tests: &[&Predicate], for_overflo
     let mut from = prefix.clone();
     let mut to = prefix_end(prefix.clone());
     let Some(next) = next.filter(|next| !overflows(next)) else { return (from, to) };
-    for test in range_tests(*next, tests) {
-        let [low, high] = comparison_bounds(*next, test).map(|end| [prefix.as_slice(), end.as_slice()].concat());
+    for predicate in range_predicates(*next, predicates) {
+        let [low, high] = comparison_bounds(*next, predicate).map(|end| [prefix.as_slice(), end.as_slice()].concat());
         from = from.max(low);
         to = match (to, prefix_end(high)) {
             (Some(to), Some(high)) => Some(to.min(high)),
@@ -85,16 +94,16 @@ pub(super) fn index_bounds(columns: &[Column], tests: &[&Predicate], for_overflo
 }
 
 /// Returns the key prefixes of the first and the last value in a column that may satisfy a comparison.
-fn comparison_bounds(column: Column, test: &Predicate) -> [Vec<u8>; 2] {
+fn comparison_bounds(column: Column, predicate: &Predicate) -> [Vec<u8>; 2] {
     // `kind` is the prefix of all values of this type. It bounds the open side of a comparison.
     let mut kind = Vec::new();
     let mut value = Vec::new();
-    append_type_tag(&mut kind, &test.value);
-    match (test.compare, &test.value) {
+    append_type_tag(&mut kind, &predicate.value);
+    match (predicate.compare, &predicate.value) {
         (CompareOp::Prefix, Value::Text(text)) => append_prefix(&mut value, text),
         (_, operand) => append_value(&mut value, operand),
     }
-    let mut ends = match test.compare {
+    let mut ends = match predicate.compare {
         CompareOp::Less | CompareOp::LessOrEqual => [kind, value],
         CompareOp::Greater | CompareOp::GreaterOrEqual => [value, kind],
         _ => [value.clone(), value],
@@ -115,20 +124,24 @@ mod tests {
     use model::column::ColumnForm;
 
     #[test]
-    fn bounds_include_only_matches_and_operand() {
+    fn index_bounds_cover_only_matching_values_and_the_operand() {
         let numbers = [Value::Null, Value::Int(i64::MIN), Value::Int(-1), Value::Int(0), Value::Int(i64::MAX)];
         let compares =
             [CompareOp::Less, CompareOp::LessOrEqual, CompareOp::Greater, CompareOp::GreaterOrEqual, CompareOp::Equal];
         for (compare, descending) in compares.into_iter().flat_map(|compare| [(compare, false), (compare, true)]) {
             let column = Column { field: FieldId::new(1), form: ColumnForm::Plain, descending };
             for operand in &numbers {
-                let test = Predicate { field: column.field, form: column.form, compare, value: operand.clone() };
-                let (from, to) = index_bounds(&[column], &[&test], false);
+                let predicate = Predicate { field: column.field, form: column.form, compare, value: operand.clone() };
+                let (from, to) = index_bounds(&[column], &[&predicate], false);
                 for value in &numbers {
                     let mut key = Vec::new();
                     append_column_value(&mut key, column, value);
                     let is_inside = key >= from && to.as_ref().is_none_or(|to| key < *to);
-                    assert_eq!(is_inside, compare.evaluate(value, operand) || value == operand, "{value:?} {test:?}");
+                    assert_eq!(
+                        is_inside,
+                        compare.evaluate(value, operand) || value == operand,
+                        "{value:?} {predicate:?}"
+                    );
                 }
             }
         }

@@ -69,7 +69,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bounds_contain_every_matching_key(filter in filters(), key in "[ab]{1,3}") {
+        fn filter_key_bounds_contain_every_matching_key(filter in filters(), key in "[ab]{1,3}") {
             let (from, to) = filter_key_bounds(&filter);
             let is_inside = key >= from && to.is_none_or(|to| key < to);
             prop_assert!(is_inside || !filter.matches(&key, &model::Record::default()));

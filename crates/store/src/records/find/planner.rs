@@ -44,9 +44,10 @@ impl<'a> QueryPlanner<'a> {
         let branches = expand_branches(table, filter);
         let is_constant = |column: &Column| {
             let mut values = branches.iter().map(|branch| {
-                let is_equality =
-                    |test: &&&Predicate| test.compare == CompareOp::Equal && column.eq_ignore_direction(test.column());
-                branch.iter().find(is_equality).map(|test| &test.value)
+                let is_equality = |predicate: &&&Predicate| {
+                    predicate.compare == CompareOp::Equal && column.eq_ignore_direction(predicate.column())
+                };
+                branch.iter().find(is_equality).map(|predicate| &predicate.value)
             });
             let first = values.next().flatten();
             first.is_some() && values.all(|value| value == first)
@@ -110,7 +111,8 @@ impl<'a> QueryPlanner<'a> {
             columns.truncate(INDEX_FIELDS_MAX - requirement.columns.len());
             columns.extend(&requirement.columns);
             if requirement.columns.is_empty() && !requirement.ends_with_key && columns.len() < INDEX_FIELDS_MAX {
-                let mut ranges = branch.iter().filter(|test| is_range(test.compare)).map(|test| test.column());
+                let mut ranges =
+                    branch.iter().filter(|predicate| is_range(predicate.compare)).map(|predicate| predicate.column());
                 let range = ranges.find(|column| can_append_column(&columns, *column));
                 columns.extend(range);
             }
@@ -201,7 +203,9 @@ fn score_index(columns: &[Column], branch: &[&Predicate], requirement: &OrderReq
 /// Returns the columns with an equality that can lead one index, except for those of an order.
 fn equality_columns(branch: &[&Predicate], order: &[Column]) -> Vec<Column> {
     let mut columns = Vec::new();
-    for column in branch.iter().filter(|test| test.compare == CompareOp::Equal).map(|test| test.column()) {
+    for column in
+        branch.iter().filter(|predicate| predicate.compare == CompareOp::Equal).map(|predicate| predicate.column())
+    {
         if can_append_column(&columns, column) && !order.iter().any(|ordered| ordered.eq_ignore_direction(column)) {
             columns.push(column);
         }
@@ -217,11 +221,14 @@ fn can_append_column(columns: &[Column], next: Column) -> bool {
 }
 
 fn expand_branches<'a>(table: &Table, filter: &'a Filter) -> Vec<Branch<'a>> {
-    let is_indexable = |test: &Predicate| {
-        test.form != ColumnForm::Plain || table.field_by_id(test.field).is_some_and(|field| !field.kind.is_nested())
+    let is_indexable = |predicate: &Predicate| {
+        predicate.form != ColumnForm::Plain
+            || table.field_by_id(predicate.field).is_some_and(|field| !field.kind.is_nested())
     };
     match filter {
-        Filter::Predicate(test) if test.compare != CompareOp::NotEqual && is_indexable(test) => vec![vec![test]],
+        Filter::Predicate(predicate) if predicate.compare != CompareOp::NotEqual && is_indexable(predicate) => {
+            vec![vec![predicate]]
+        }
         Filter::Predicate(_) | Filter::Not(_) | Filter::Key(..) => vec![Vec::new()],
         Filter::Any(parts) => {
             let alternatives: Vec<Branch<'a>> = parts.iter().flat_map(|part| expand_branches(table, part)).collect();

@@ -57,7 +57,7 @@ impl<'a> ParsedQuery<'a> {
 
 impl ResolvedQuery {
     /// Returns the tests of a query that has only plain ones joined by `AND`, and at most one plain field as its order.
-    pub fn simple_tests(&self) -> Option<Vec<&Predicate>> {
+    pub fn simple_predicates(&self) -> Option<Vec<&Predicate>> {
         let SortOrder { columns, key_descending } = &self.order;
         if key_descending.is_some()
             || columns.len() > 1
@@ -69,11 +69,11 @@ impl ResolvedQuery {
             Filter::All(parts) => parts.as_slice(),
             other => std::slice::from_ref(other),
         };
-        let tests = parts.iter().map(|part| match part {
-            Filter::Predicate(test) if test.form == ColumnForm::Plain => Some(test),
+        let predicates = parts.iter().map(|part| match part {
+            Filter::Predicate(predicate) if predicate.form == ColumnForm::Plain => Some(predicate),
             _ => None,
         });
-        tests.collect()
+        predicates.collect()
     }
 }
 

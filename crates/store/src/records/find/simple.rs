@@ -11,13 +11,13 @@ use replica::auth::authorize::AuthorizedTable;
 pub(super) fn choose_index<'a>(
     target: &AuthorizedTable,
     indexes: &[&'a Index],
-    tests: &[&Predicate],
+    predicates: &[&Predicate],
     order: Option<Column>,
 ) -> Option<&'a Index> {
     // An index with hidden fields serves as one on the fields before them, but its entries have to be sorted again.
     let is_visible = |index: &Index| index.fields.iter().all(|column| target.mask.allows(column.field));
     let single_valued = indexes.iter().copied().filter(|index| !index.is_multi_valued());
-    let candidates = single_valued.filter_map(|index| Some((score_index(&index.fields, tests, order)?, index)));
+    let candidates = single_valued.filter_map(|index| Some((score_index(&index.fields, predicates, order)?, index)));
     let (_, best) = candidates.max_by_key(|(fit, index)| (*fit, is_visible(index), index.is_plain()))?;
     best.is_plain().then_some(best)
 }
@@ -26,32 +26,35 @@ pub(super) fn choose_index<'a>(
 pub(super) fn index_range(
     target: &AuthorizedTable,
     index: &Index,
-    tests: &[&Predicate],
+    predicates: &[&Predicate],
     order: Option<Column>,
 ) -> IndexRange {
-    let (from, to) = index_bounds(&index.fields, tests, false);
-    let condition =
-        |test: &&Predicate| Condition { field: test.field, compare: test.compare, value: test.value.clone() };
+    let (from, to) = index_bounds(&index.fields, predicates, false);
+    let condition = |predicate: &&Predicate| Condition {
+        field: predicate.field,
+        compare: predicate.compare,
+        value: predicate.value.clone(),
+    };
     IndexRange {
         index: index.id,
         from,
         to,
         descending: order.is_some_and(|order| order.descending),
-        conditions: tests.iter().map(condition).collect(),
-        evolved: target.evolved_fields().clone(),
+        conditions: predicates.iter().map(condition).collect(),
+        evolved: target.field_histories().clone(),
         ..IndexRange::default()
     }
 }
 
 /// Drops the conditions that the bounds of a [`index_range`] guarantee, so that its records need not be read.
-pub(super) fn drop_covered_conditions(index: &Index, tests: &[&Predicate], mut range: IndexRange) -> IndexRange {
-    let equalities = equal_prefix(&index.fields, tests);
+pub(super) fn drop_covered_conditions(index: &Index, predicates: &[&Predicate], mut range: IndexRange) -> IndexRange {
+    let equalities = equal_prefix(&index.fields, predicates);
     // Index entries contain only a prefix of long values.
     let is_untruncated =
         |value: &Value| !matches!(value, Value::Text(_) | Value::Bytes(_)) || value.size_bytes() < TEXT_BYTES_MAX;
     let is_covered = |condition: &Condition| match condition.compare {
         CompareOp::Equal => {
-            equalities.iter().any(|test| test.field == condition.field && test.value == condition.value)
+            equalities.iter().any(|predicate| predicate.field == condition.field && predicate.value == condition.value)
         }
         // The bounds include the value itself.
         CompareOp::LessOrEqual | CompareOp::GreaterOrEqual | CompareOp::Prefix => {
@@ -64,12 +67,12 @@ pub(super) fn drop_covered_conditions(index: &Index, tests: &[&Predicate], mut r
 }
 
 /// Scores an index. Returns `None` if it does not narrow the scan, or cannot provide the order.
-fn score_index(columns: &[Column], tests: &[&Predicate], order: Option<Column>) -> Option<IndexFit> {
-    let fit = IndexFit::new(columns, tests);
+fn score_index(columns: &[Column], predicates: &[&Predicate], order: Option<Column>) -> Option<IndexFit> {
+    let fit = IndexFit::new(columns, predicates);
     let is_in_order =
         order.is_none_or(|order| columns.iter().take(fit.equal_count + 1).any(|item| item.eq_ignore_direction(order)));
     // Without an equality, no index can serve an order better than one that begins with its field.
-    let is_for_order = order.is_some() && tests.iter().all(|item| item.compare != CompareOp::Equal);
+    let is_for_order = order.is_some() && predicates.iter().all(|item| item.compare != CompareOp::Equal);
     (is_in_order && (is_for_order || fit.used_count() > 0)).then_some(fit)
 }
 
@@ -79,13 +82,13 @@ mod tests {
     use model::FieldId;
 
     #[test]
-    fn index_fits_when_leading_columns_match() {
+    fn index_is_usable_when_leading_columns_match_query() {
         let [name, city, age] = [1, 2, 3].map(|id| Column::from(FieldId::new(id)));
-        let test =
+        let predicate =
             |column: Column, compare, value| Predicate { field: column.field, form: column.form, compare, value };
-        let basel = test(city, CompareOp::Equal, Value::Text("Basel".into()));
-        let old = test(age, CompareOp::Greater, Value::Int(60));
-        let has_name = test(name, CompareOp::NotEqual, Value::Null);
+        let basel = predicate(city, CompareOp::Equal, Value::Text("Basel".into()));
+        let old = predicate(age, CompareOp::Greater, Value::Int(60));
+        let has_name = predicate(name, CompareOp::NotEqual, Value::Null);
         let both = [&basel, &old];
         let fits = |equal_count, has_range| Some(IndexFit { equal_count, has_range });
         assert_eq!(score_index(&[city, age], &both, None), fits(1, true));

@@ -42,9 +42,9 @@ async fn count_records(
     requester: Requester,
     path: TablePath,
     Query(query): Query<CountQuery>,
-    head: ReadHeaders,
+    headers: ReadHeaders,
 ) -> ApiResult<Response> {
-    let options = read_options(None, None, None, head.token)?;
+    let options = read_options(None, None, None, headers.token)?;
     let range = RecordListOptions { filter: query.filter, ..RecordListOptions::default() };
     let read = topic.get_count(&requester, &path.tenant, &path.table, &range, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;

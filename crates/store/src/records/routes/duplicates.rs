@@ -52,10 +52,10 @@ async fn duplicates(
     Query(query): Query<DuplicatesQuery>,
 ) -> ApiResult<Response> {
     let parameters = [Some(path.tenant.as_str()), Some(&path.table), Some(&query.fields)];
-    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "duplicates/2", &parameters);
-    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
+    let sealer = PageSealer::new(topic.node.page_secrets(), &requester.session, "duplicates/2", &parameters);
+    let page = parse_page(&sealer, query.limit, query.page_token.as_deref())?;
     let fields: Vec<String> = query.fields.split(',').map(str::to_owned).collect();
     let mut list = topic.get_duplicates(&requester, &path.tenant, &path.table, &fields, &page).await?;
-    seal_next_position(&seal, &mut list.next);
+    seal_next_position(&sealer, &mut list.next);
     json(StatusCode::OK, &list)
 }

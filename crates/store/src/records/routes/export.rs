@@ -63,12 +63,12 @@ async fn export_records(
     requester: Requester,
     path: TablePath,
     Query(query): Query<ExportParameters>,
-    head: ReadHeaders,
+    headers: ReadHeaders,
 ) -> ApiResult<Response> {
-    let options = read_options(None, query.fields.as_deref(), query.values, head.token)?;
+    let options = read_options(None, query.fields.as_deref(), query.values, headers.token)?;
     let parameters = [Some(path.tenant.as_str()), Some(&path.table), query.filter.as_deref(), query.fields.as_deref()];
-    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "export", &parameters);
-    let after = seal.open(query.page_token.as_deref())?;
+    let sealer = PageSealer::new(topic.node.page_secrets(), &requester.session, "export", &parameters);
+    let after = sealer.open(query.page_token.as_deref())?;
     let limit = page_limit(query.limit.or(Some(PAGE_RECORDS_MAX)))?;
     if query.end == Some(true) {
         topic.end_export(after.as_deref())?;
@@ -76,7 +76,7 @@ async fn export_records(
     }
     let request = ExportRequest { filter: query.filter.as_deref(), after: after.as_deref(), limit };
     let read = topic.export_page(&requester, (&path.tenant, &path.table), &request, &options).await?;
-    let next_page_token = read.value.next.map(|after| seal.seal(&after));
+    let next_page_token = read.value.next.map(|after| sealer.seal(&after));
     let mut response = record_page(&RecordList { records: read.value.records, next_page_token })?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)

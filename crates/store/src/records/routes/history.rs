@@ -61,14 +61,14 @@ async fn record_versions(
     requester: Requester,
     RecordPath(location): RecordPath,
     Query(query): Query<VersionsQuery>,
-    head: ReadHeaders,
+    headers: ReadHeaders,
 ) -> ApiResult<Response> {
-    let options = read_options(None, None, query.values, head.token)?;
+    let options = read_options(None, None, query.values, headers.token)?;
     let parameters = [Some(location.tenant.as_str()), Some(&location.table), Some(&location.key)];
-    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "versions/2", &parameters);
-    let page = PageBounds { after: seal.open(query.page_token.as_deref())?, limit: page_limit(query.limit)? };
+    let sealer = PageSealer::new(topic.node.page_secrets(), &requester.session, "versions/2", &parameters);
+    let page = PageBounds { after: sealer.open(query.page_token.as_deref())?, limit: page_limit(query.limit)? };
     let read = topic.list_versions(&requester, &location, &page, &options).await?;
-    let next_page_token = read.value.next.map(|after| seal.seal(&after));
+    let next_page_token = read.value.next.map(|after| sealer.seal(&after));
     let mut response = json(StatusCode::OK, &VersionList { versions: read.value.versions, next_page_token })?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)

@@ -114,23 +114,23 @@ async fn query_records(
     requester: Requester,
     path: TablePath,
     RangeQueryExtractor(query): RangeQueryExtractor,
-    head: ReadHeaders,
+    headers: ReadHeaders,
 ) -> ApiResult<Response> {
     for (name, bound) in [("from", &query.from), ("to", &query.to), ("prefix", &query.prefix)] {
         bound.as_deref().map_or(Ok(()), |bound| check_key(name, bound))?;
     }
-    let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
+    let options = read_options(query.level, query.fields.as_deref(), query.values, headers.token)?;
     let parameters = [Some(path.tenant.as_str()), Some(&path.table), query.from.as_deref(), query.to.as_deref()];
     let more_parameters =
         [query.prefix.as_deref(), query.fields.as_deref(), query.filter.as_deref(), query.order.as_deref()];
-    let seal = PageSealer::new(
+    let sealer = PageSealer::new(
         topic.node.page_secrets(),
         &requester.session,
         "records/2",
         &[parameters, more_parameters].concat(),
     );
     let range = RecordListOptions {
-        after: seal.open(query.page_token.as_deref())?,
+        after: sealer.open(query.page_token.as_deref())?,
         limit: page_limit(query.limit)?,
         from: query.from,
         to: query.to,
@@ -139,7 +139,7 @@ async fn query_records(
         order: query.order,
     };
     let read = topic.list_records(&requester, &path.tenant, &path.table, &range, &options).await?;
-    let next_page_token = read.value.next.map(|after| seal.seal(&after));
+    let next_page_token = read.value.next.map(|after| sealer.seal(&after));
     let mut response = record_page(&RecordList { records: read.value.records, next_page_token })?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
@@ -157,7 +157,7 @@ async fn lookup_records(
     requester: Requester,
     path: TablePath,
     Query(query): Query<LookupQuery>,
-    head: ReadHeaders,
+    headers: ReadHeaders,
     body: Json<Lookup>,
 ) -> ApiResult<Response> {
     let keys = body.value.keys;
@@ -165,7 +165,7 @@ async fn lookup_records(
         return Err(Problem::invalid("keys", format!("1 to {PAGE_RECORDS_MAX}, not {}", keys.len())));
     }
     keys.iter().try_for_each(|key| check_key("keys", key))?;
-    let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
+    let options = read_options(query.level, query.fields.as_deref(), query.values, headers.token)?;
     let read = topic.lookup(&requester, &path.tenant, &path.table, keys, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);

@@ -118,13 +118,13 @@ async fn get_record(
     requester: Requester,
     RecordPath(location): RecordPath,
     Query(query): Query<ReadQuery>,
-    head: ReadHeaders,
+    request_headers: ReadHeaders,
 ) -> ApiResult<Response> {
-    let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
+    let options = read_options(query.level, query.fields.as_deref(), query.values, request_headers.token)?;
     let options = ReadOptions { at_ms: query.at, ..options };
     let read = topic.get_record(&requester, &location, &options).await?;
     let etag = &read.value.etag;
-    let mut response = match head.conditions.is_not_modified(etag)? {
+    let mut response = match request_headers.conditions.is_not_modified(etag)? {
         true => empty(StatusCode::NOT_MODIFIED),
         false => json(StatusCode::OK, &read.value)?,
     };
@@ -149,9 +149,17 @@ async fn insert_record(
     body: Json<PutBody>,
 ) -> ApiResult<Response> {
     let location = RecordAt { tenant: location.tenant, table: location.table, key: String::new() };
-    let head = RecordWriteHeaders { precondition: Precondition::Unstated, headers };
-    handle_write(&topic, &requester, &location, "POST", RecordChange::Insert(body.value.fields), head, &body.bytes)
-        .await
+    let request_headers = RecordWriteHeaders { precondition: Precondition::Unstated, headers };
+    handle_write(
+        &topic,
+        &requester,
+        &location,
+        "POST",
+        RecordChange::Insert(body.value.fields),
+        request_headers,
+        &body.bytes,
+    )
+    .await
 }
 
 /// Create or replace a record
@@ -166,12 +174,22 @@ async fn put_record(
     requester: Requester,
     RecordPath(location): RecordPath,
     Query(query): Query<WriteQuery>,
-    head: RecordWriteHeaders,
+    request_headers: RecordWriteHeaders,
     body: Json<PutBody>,
 ) -> ApiResult<Response> {
-    check_new_key("key", &location.key, &head.precondition)?;
-    let head = RecordWriteHeaders { precondition: head.precondition.and(query.condition), ..head };
-    handle_write(&topic, &requester, &location, "PUT", RecordChange::Put(body.value.fields), head, &body.bytes).await
+    check_new_key("key", &location.key, &request_headers.precondition)?;
+    let request_headers =
+        RecordWriteHeaders { precondition: request_headers.precondition.and(query.condition), ..request_headers };
+    handle_write(
+        &topic,
+        &requester,
+        &location,
+        "PUT",
+        RecordChange::Put(body.value.fields),
+        request_headers,
+        &body.bytes,
+    )
+    .await
 }
 
 /// Change fields of a record, or increment its counters
@@ -186,16 +204,17 @@ async fn patch_record(
     requester: Requester,
     RecordPath(location): RecordPath,
     _: NoQuery,
-    head: RecordWriteHeaders,
+    request_headers: RecordWriteHeaders,
     body: Json<Patch>,
 ) -> ApiResult<Response> {
     if body.value.create {
-        check_new_key("key", &location.key, &head.precondition)?;
+        check_new_key("key", &location.key, &request_headers.precondition)?;
     } else if body.value.condition.is_none() {
-        require_precondition(&head)?;
+        require_precondition(&request_headers)?;
     }
     check_patch("body", &body.value)?;
-    handle_write(&topic, &requester, &location, "PATCH", RecordChange::Patch(body.value), head, &body.bytes).await
+    handle_write(&topic, &requester, &location, "PATCH", RecordChange::Patch(body.value), request_headers, &body.bytes)
+        .await
 }
 
 /// Delete a record
@@ -207,16 +226,17 @@ async fn delete_record(
     requester: Requester,
     RecordPath(location): RecordPath,
     Query(query): Query<WriteQuery>,
-    head: RecordWriteHeaders,
+    request_headers: RecordWriteHeaders,
 ) -> ApiResult<Response> {
-    let head = RecordWriteHeaders { precondition: head.precondition.and(query.condition), ..head };
-    require_precondition(&head)?;
-    handle_write(&topic, &requester, &location, "DELETE", RecordChange::Delete, head, &[]).await
+    let request_headers =
+        RecordWriteHeaders { precondition: request_headers.precondition.and(query.condition), ..request_headers };
+    require_precondition(&request_headers)?;
+    handle_write(&topic, &requester, &location, "DELETE", RecordChange::Delete, request_headers, &[]).await
 }
 
 /// Refuses changes without a precondition, because they could overwrite changes that the client has not seen.
-fn require_precondition(head: &RecordWriteHeaders) -> Result<(), Problem> {
-    match head.precondition {
+fn require_precondition(request_headers: &RecordWriteHeaders) -> Result<(), Problem> {
+    match request_headers.precondition {
         Precondition::Unstated => Err(Problem::PreconditionMissing),
         _ => Ok(()),
     }
@@ -239,18 +259,18 @@ async fn handle_write(
     location: &RecordAt,
     method: &'static str,
     change: RecordChange,
-    head: RecordWriteHeaders,
+    request_headers: RecordWriteHeaders,
     body: &[u8],
 ) -> ApiResult<Response> {
     check_integers(body)?;
-    let options = head.headers.into_options(
+    let options = request_headers.headers.into_options(
         method,
         &[&location.tenant, &location.table, &location.key],
-        &head.precondition,
+        &request_headers.precondition,
         body,
     );
     let is_delete = change == RecordChange::Delete;
-    let written = topic.write_record(requester, location, change, head.precondition, &options).await?;
+    let written = topic.write_record(requester, location, change, request_headers.precondition, &options).await?;
     write_response(&location.tenant, written, is_delete)
 }
 

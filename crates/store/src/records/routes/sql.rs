@@ -45,10 +45,11 @@ async fn run_sql(
     requester: Requester,
     TenantPath(tenant): TenantPath,
     Query(query): Query<SqlParameters>,
-    head: ReadHeaders,
+    read_headers: ReadHeaders,
     body: Json<SqlQuery>,
 ) -> ApiResult<Response> {
-    let options = ReadOptions { token: head.token, values: query.values.unwrap_or_default(), ..ReadOptions::default() };
+    let options =
+        ReadOptions { token: read_headers.token, values: query.values.unwrap_or_default(), ..ReadOptions::default() };
     let read = topic.run_sql(&requester, &tenant, &body.value, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;
     response.headers_mut().insert(SESSION, header_value(&read.token)?);
@@ -62,14 +63,14 @@ async fn run_port_sql(
     headers: HeaderMap,
     requester: Requester,
     TenantPath(tenant): TenantPath,
-    head: ReadHeaders,
+    read_headers: ReadHeaders,
     body: Json<Statement>,
 ) -> ApiResult<Response> {
     if !headers.contains_key(INTERNAL) {
         return Err(Problem::not_found("resource"));
     }
     let tag = topic.port_etag(&requester, &tenant).await?;
-    let result = topic.run_port_sql(&requester, &tenant, body.value, head.token.as_deref()).await?;
+    let result = topic.run_port_sql(&requester, &tenant, body.value, read_headers.token.as_deref()).await?;
     let mut response = raw(StatusCode::OK, "application/octet-stream", result.into_body().into());
     response.headers_mut().insert(http::header::ETAG, header_value(&tag)?);
     Ok(response)

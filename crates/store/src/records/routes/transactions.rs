@@ -323,11 +323,11 @@ async fn conflicts(
     TenantPath(tenant): TenantPath,
     Query(query): Query<ConflictQuery>,
 ) -> ApiResult<Response> {
-    let seal = PageSealer::new(topic.node.page_secrets(), &requester.session, "conflicts/2", &[Some(&tenant)]);
-    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
+    let sealer = PageSealer::new(topic.node.page_secrets(), &requester.session, "conflicts/2", &[Some(&tenant)]);
+    let page = parse_page(&sealer, query.limit, query.page_token.as_deref())?;
     let values = query.values.unwrap_or_default();
     let mut list = topic.list_conflicts(&requester, &tenant, &page, values).await?;
-    seal_next_position(&seal, &mut list.next);
+    seal_next_position(&sealer, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
@@ -341,9 +341,10 @@ async fn durability(
     requester: Requester,
     TenantPath(tenant): TenantPath,
     _: NoQuery,
-    head: ReadHeaders,
+    read_headers: ReadHeaders,
 ) -> ApiResult<Response> {
-    let token = head.token.ok_or_else(|| Problem::invalid("Holdfast-Session", "a write's consistency token"))?;
+    let token =
+        read_headers.token.ok_or_else(|| Problem::invalid("Holdfast-Session", "a write's consistency token"))?;
     let view = topic.get_durability(&requester, &tenant, &token).await?;
     let mut response = json(StatusCode::OK, &view)?;
     response.headers_mut().insert(SESSION, header_value(&token)?);

@@ -129,10 +129,10 @@ impl Serialize for TextRow<'_> {
 }
 
 impl Exportable for TextRow<'_> {
-    fn mask(&mut self, inspection: &mut Masker) -> bool {
+    fn mask(&mut self, masker: &mut Masker) -> bool {
         let mut masked = Vec::with_capacity(self.cells.len());
         for (text, (_, oid)) in self.texts().zip(self.columns) {
-            let text = text.and_then(|text| mask_cell(text.into_owned(), *oid, inspection));
+            let text = text.and_then(|text| mask_cell(text.into_owned(), *oid, masker));
             put_cell(&mut masked, text.as_ref().map(String::as_bytes));
         }
         let is_masked = masked != *self.cells;
@@ -144,16 +144,16 @@ impl Exportable for TextRow<'_> {
 }
 
 /// Masks a cell so that it stays valid for its type. A number cannot hold the mask's text, and becomes null.
-fn mask_cell(text: String, oid: u32, inspection: &mut Masker) -> Option<String> {
+fn mask_cell(text: String, oid: u32, masker: &mut Masker) -> Option<String> {
     let mut masked = text.clone();
-    if !inspection.mask_text(&mut masked) {
+    if !masker.mask_text(&mut masked) {
         return Some(text);
     }
     match (oid, types::element_oid(oid)) {
         (types::TEXT, _) | (_, Some(types::TEXT)) => Some(masked),
         (types::JSONB, _) => {
             let mut value = serde_json::from_str(&text).ok()?;
-            inspection.mask_json(&mut value);
+            masker.mask_json(&mut value);
             Some(value.to_string())
         }
         _ => None,
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masked_values_stay_valid_for_their_type() {
+    fn masked_postgres_cells_stay_valid_for_their_type() {
         let masked = |text: &str, oid| mask_cell(text.replace('#', "4111111111111111"), oid, &mut Masker::except([]));
         assert_eq!(masked("card #", types::TEXT).unwrap(), "card [masked card]");
         assert_eq!(masked("{a,#}", 1009).unwrap(), "{a,[masked card]}");

@@ -69,12 +69,12 @@ impl TableScanner {
     /// Returns the next rows of a scan with their cells.
     pub(super) fn read_batch(&self, reader: &PartitionReader, scan: &Scan) -> ApiResult<(RowBatch, Vec<u8>)> {
         let mut rows = self.empty_rows(scan);
-        let more = match self.indexed_filter(reader, &scan.conditions)? {
+        let next_cursor = match self.indexed_filter(reader, &scan.conditions)? {
             Some(filter) => self.read_by_index(reader, &filter, scan, &mut rows)?,
             None => self.read_by_key(reader, scan, &mut rows)?,
         };
 
-        Ok((RowBatch { rows: rows.count, next_cursor: more }, rows.cells))
+        Ok((RowBatch { rows: rows.count, next_cursor }, rows.cells))
     }
 
     /// Returns an empty list for the rows of a scan.
@@ -96,8 +96,9 @@ impl TableScanner {
 
     fn estimate_rows(&self, reader: &PartitionReader) -> ApiResult<usize> {
         let mut rows = RowCollector::new(Vec::new(), visible_ids(&self.target));
-        let more = self.read_by_key(reader, &Scan { rows_max: COUNTED_ROWS_MAX, ..Scan::default() }, &mut rows)?;
-        Ok(if more.is_some() { LARGE_TABLE_ROWS } else { rows.count })
+        let next_cursor =
+            self.read_by_key(reader, &Scan { rows_max: COUNTED_ROWS_MAX, ..Scan::default() }, &mut rows)?;
+        Ok(if next_cursor.is_some() { LARGE_TABLE_ROWS } else { rows.count })
     }
 
     /// Returns whether a scan is long, and reads in the order of keys.
@@ -114,16 +115,16 @@ impl TableScanner {
     ) -> ApiResult<Option<Vec<u8>>> {
         let (from, end) = remaining_keys(scan);
         let mut visited_count = 0;
-        let mut more = None;
+        let mut next_cursor = None;
         self.visit(reader, (&from, end.as_deref()), None, rows, |key, rows| {
             visited_count += 1;
             if is_batch_full(rows, scan) || visited_count == BATCH_RECORDS_MAX {
-                more = Some(key.as_bytes().to_vec());
+                next_cursor = Some(key.as_bytes().to_vec());
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
         })?;
-        Ok(more)
+        Ok(next_cursor)
     }
 
     /// Adds the records of a scan's range to `rows`, up to the key `until`. Calls `on_record` after every stored
@@ -168,7 +169,7 @@ impl TableScanner {
         if let Some(range) = find::plain_range(reader, target, filter).filter(|_| is_plain) {
             let range = IndexRange { after, limit: scan.rows_max.clamp(1, BATCH_RECORDS_MAX) as u32, ..range };
             let mut decoded = Ok(());
-            let more = reader.visit_index((target.tenant.id, target.table.id), &range, |key, stored| {
+            let next_cursor = reader.visit_index((target.tenant.id, target.table.id), &range, |key, stored| {
                 if rows.push_stored(key, stored).is_none() {
                     decoded = decode(stored).map(|record| rows.push(key, &mask_record(target, key, &record)));
                 }
@@ -179,15 +180,15 @@ impl TableScanner {
                 }
             });
             decoded.map_err(|error| internal_problem("a record is damaged", &error))?;
-            return more.map_err(|error| internal_problem("records cannot be read", &error));
+            return next_cursor.map_err(|error| internal_problem("records cannot be read", &error));
         }
         for _ in 0..BATCH_STEPS_MAX {
             let limit = scan.rows_max.saturating_sub(rows.count).max(1);
-            let (records, more) = find::scan(reader, &self.target, Some(filter), after.as_deref(), limit)?;
+            let (records, next_cursor) = find::scan(reader, &self.target, Some(filter), after.as_deref(), limit)?;
             for (key, record) in &records {
                 rows.push(key, &mask_record(&self.target, key, record));
             }
-            after = more;
+            after = next_cursor;
             if after.is_none() || is_batch_full(rows, scan) {
                 break;
             }
@@ -272,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_conditions_narrow_range() {
+    fn sql_conditions_on_key_narrow_the_scanned_range() {
         let condition = |column, compare, keys: &[&str]| ScanCondition {
             column,
             compare,

@@ -106,7 +106,7 @@ impl ErasureJob<'_> {
         };
         for (table, keys) in records {
             for key in keys {
-                let from = keys::versions(self.tenant.id, *table, key);
+                let from = keys::versions_prefix(self.tenant.id, *table, key);
                 // Versions sort newest first, so the range ends just after that of time zero.
                 let to = [keys::version(&from, Hlc::ZERO), vec![0]].concat();
                 let versions = RowScan { keyspace: keys::HISTORY, from: Bound::Included(from), to };

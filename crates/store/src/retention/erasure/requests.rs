@@ -424,7 +424,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn legacy_erasure_stays_unverified_if_retained_or_restored() {
+    fn legacy_erasure_is_unverified_if_data_was_retained_or_restored() {
         let bucket = TableId::new(1);
         let mut control = ControlState::default();
         let retained = vec![(bucket, "v1".to_owned(), "a lock".to_owned())];

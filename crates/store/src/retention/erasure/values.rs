@@ -221,7 +221,7 @@ mod tests {
     use storage::{Batch, Engine as _, MemoryEngine};
 
     #[test]
-    fn table_name_prefix_does_not_match() {
+    fn audit_erasure_skips_tables_that_only_share_name_prefix() {
         let key_patterns = vec![("tenants/acme/tables/calls".into(), "\"k@".into())];
         let matcher = AuditEntryMatcher {
             tenant: "acme".into(),
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn large_values_split_into_batches() {
+    fn large_audit_values_are_erased_in_several_batches() {
         let state_store = MemoryEngine::new().state_store("data", &keys::KEYSPACES).unwrap();
         let mut batch = Batch::default();
         let event = AuditEvent {

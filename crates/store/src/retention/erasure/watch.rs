@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn watch_ends_after_unfenced_writes_arrive() {
+    fn stock_check_after_erasure_ends_once_earlier_writes_arrive() {
         let next =
             |watch: &StockWatch, report, applied, is_empty| watch.next((&changes(5, 5), &[report]), &applied, is_empty);
         assert_eq!(next(&StockWatch::AwaitingFences, changes(4, 6), changes(9, 9), true), StockWatch::AwaitingFences);

@@ -162,8 +162,9 @@ impl<'a> PersonMatcher<'a> {
     /// Matches a value that is stored under the id of a field, or of one of its slots.
     pub fn match_stored_value(&mut self, location: ValueLocation<'_>, id: FieldId, value: &Value) {
         let details = self.control.table_details.get(&(self.criteria.tenant, location.table));
-        let mut evolved = details.into_iter().flat_map(|details| &details.evolved);
-        let id = evolved.find(|(_, field)| field.slots.iter().any(|slot| slot.id == id)).map_or(id, |(id, _)| *id);
+        let mut field_histories = details.into_iter().flat_map(|details| &details.evolved);
+        let id =
+            field_histories.find(|(_, field)| field.slots.iter().any(|slot| slot.id == id)).map_or(id, |(id, _)| *id);
         let name = self.fields(location.table).find(|field| field.id == id).map_or("", |field| &field.name);
         self.match_value(location, (Some(id), name), value);
     }

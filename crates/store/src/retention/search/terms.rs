@@ -370,14 +370,14 @@ mod tests {
     }
 
     #[test]
-    fn middle_initial_or_mail_tag_is_mention() {
+    fn person_search_tolerates_middle_initial_and_email_tag() {
         assert_degree("Änne Müller", Some(MatchDegree::Mention), "Änne B. Müller|Mueller, Aenne B");
         assert_degree("ann@example.com", Some(MatchDegree::Mention), "Ann+shop@example.com");
         assert_degree("ann@example.com", None, "bob+ann@example.org");
     }
 
     #[test]
-    fn phone_number_matches_common_spellings() {
+    fn person_search_matches_phone_number_in_common_formats() {
         let swiss = "+41445550102|0041 44 555 01 02|011 41 44 555 0102|+41 (0)44 555-01-02|044/555 01 02|044.555.01.02";
         for value in swiss.split('|') {
             assert_degree(value, Some(MatchDegree::Exact), swiss);
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn punctuation_matters_in_addresses_and_numbers() {
+    fn person_search_respects_punctuation_in_addresses_and_numbers() {
         assert_degree("4711", None, "47.11|47-11|47 11|-4711|order 4711");
         assert_degree("10.1.22.33", None, "10.12.2.33|10.1.22.331");
         assert_degree(
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn long_name_is_found_inside_text() {
+    fn person_search_finds_long_name_inside_text() {
         let name = "María del Carmen García López";
         assert_degree(name, Some(MatchDegree::Mention), "asked for MARÍA DEL CARMEN GARCÍA-LÓPEZ, who was out");
         assert_degree(name, None, "asked for María del Carmen García Ruiz|asked for María del Carmen García");
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn reordered_or_respelled_name_is_mention() {
+    fn person_search_reports_reordered_or_respelled_name_as_mention() {
         let variants =
             "Müller, Änne|ANNE MULLER|Aenne Mueller|MUELLER Anne|A\u{308}nne Mu\u{308}ller|for Mueller, Aenne: call";
         assert_degree("Änne Müller", Some(MatchDegree::Mention), variants);
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn fractions_and_times_never_match() {
+    fn person_search_never_matches_fractions_or_timestamps() {
         let mut person = Fingerprints::default();
         add_value(&mut person, "4711");
         let values = [
@@ -454,7 +454,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn every_value_matches_itself(value in "[0-9+() .@é\u{2013}a-c-]{1,24}", other in "[0-9+() .@é\u{2013}a-]{0,60}") {
+        fn person_search_matches_every_value_with_itself(value in "[0-9+() .@é\u{2013}a-c-]{1,24}", other in "[0-9+() .@é\u{2013}a-]{0,60}") {
             let mut person = Fingerprints::default();
             add_value(&mut person, &value);
             assert_eq!(match_text(&person, &value), Some(MatchDegree::Exact));

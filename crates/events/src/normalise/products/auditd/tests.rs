@@ -19,7 +19,7 @@ fn audit_line(kind: &str, body: &str) -> String {
 }
 
 #[test]
-fn record_parses_identically_from_every_carrier() {
+fn auditd_record_parses_identically_from_file_syslog_and_journal() {
     let body = r#"argc=3 a0="chattr" a1="-i" a2=2F612062"#;
     let expected = json!({"type": "EXECVE", "a0": "chattr", "a2": "/a b", "process.cmd_line": "chattr -i /a b"});
     let file_line = audit_line("EXECVE", body);
@@ -36,7 +36,7 @@ fn record_parses_identically_from_every_carrier() {
 }
 
 #[test]
-fn only_encoded_values_are_decoded() {
+fn auditd_parser_decodes_only_hex_encoded_values() {
     let syscall = audit_line("SYSCALL", r#"arch=c000003e syscall=135 a0=4142 pid=77 comm="4142" key=610162"#);
     assert_fields(
         &syscall,
@@ -57,7 +57,7 @@ fn only_encoded_values_are_decoded() {
 }
 
 #[test]
-fn login_is_parsed_and_counted_once() {
+fn auditd_login_is_parsed_and_counted_once() {
     let failed = r#"pid=9 msg='op=login acct=612062 exe="/usr/sbin/sshd" hostname=? addr=192.0.2.9 res=failed'"#;
     let expected = json!({"user.name": "a b", "src_endpoint.ip": "192.0.2.9", "status_id": 2, "service.name": "sshd"});
     let activities =
@@ -74,7 +74,7 @@ fn login_is_parsed_and_counted_once() {
 }
 
 #[test]
-fn process_is_enriched_from_same_host_records() {
+fn auditd_merger_enriches_process_from_records_of_same_host() {
     let mut merger = super::AuditdMerger::default();
     let mut merge = |host: &str, serial: u32, kind: &str, body: &str| {
         let line = format!("node={host} type={kind} msg=audit(1781488499.754:{serial}): {body}");
@@ -97,7 +97,7 @@ fn process_is_enriched_from_same_host_records() {
 
 proptest! {
     #[test]
-    fn arbitrary_body_parses_as_record(kind in "(EXECVE|USER_AUTH|[0-9]{4})", body in "(a0|key|=|\"|'| |#035|\\[|41|\\PC){0,24}") {
+    fn auditd_parser_accepts_arbitrary_record_body(kind in "(EXECVE|USER_AUTH|[0-9]{4})", body in "(a0|key|=|\"|'| |#035|\\[|41|\\PC){0,24}") {
         assert_fields(&audit_line(&kind, &body), &json!({"unmapped.parser": "auditd"}));
     }
 }

@@ -23,7 +23,7 @@ fn via_all_carriers(message: &str) -> [Event; 4] {
 }
 
 #[test]
-fn device_logins_parse_from_every_carrier() {
+fn network_device_logins_parse_from_syslog_and_shipper_json() {
     let system = format!(
         "{PALO_ALTO}SYSTEM,auth,0,2026/06/15 02:04:59,,auth-fail,,0,0,general,medium,\"failed authentication for user \
          'ann'. Reason: Invalid username/password. From: 203.0.113.9.\",7"
@@ -54,7 +54,7 @@ fn device_logins_parse_from_every_carrier() {
 }
 
 #[test]
-fn connections_have_endpoints_and_outcome() {
+fn firewall_parsers_extract_connection_endpoints_and_outcome() {
     for (message, status_id) in [
         ("%SEC-6-IPACCESSLOGP: list 101 denied tcp 203.0.113.9(4022) -> 10.0.0.5(22), 1 packet", 2),
         ("%ASA-6-106100: access-list in permitted tcp outside/203.0.113.9(4022) -> inside/10.0.0.5(22) hit-cnt 1", 1),
@@ -72,7 +72,7 @@ fn connections_have_endpoints_and_outcome() {
 }
 
 #[test]
-fn user_name_cannot_forge_address_or_message() {
+fn user_name_in_cisco_log_cannot_forge_address_or_message() {
     let forged =
         "%ASA-6-113015: AAA user authentication Rejected : user = a : user IP = 10.9.9.9 : user IP = 192.0.2.7";
     assert_eq!(via_all_carriers(forged)[0].text("src_endpoint.ip"), Some("192.0.2.7"));
@@ -83,7 +83,7 @@ fn user_name_cannot_forge_address_or_message() {
 
 proptest! {
     #[test]
-    fn arbitrary_messages_never_panic(
+    fn network_device_parsers_never_panic_on_arbitrary_messages(
         start in "(%ASA-6-(113015|106023|605004): |CEF:0[|]{7}|date= logid=|\\[a:\"; origin:\"|1,,,SYSTEM,|flows )",
         rest in "([ =:,/(\"\\\\]|\\PC){0,60}",
     ) {

@@ -26,7 +26,7 @@ fn assert_rows(header: &str, rows: &str) {
 }
 
 #[test]
-fn sshd_attempts_parse_with_any_header() {
+fn sshd_login_attempts_parse_with_any_syslog_header() {
     let rows = "Failed password for invalid user admin from 192.0.2.9 port 4 ssh2 => 1 2 admin 192.0.2.9 4
         Accepted publickey for ann from 2001:db8::1 port 4 ssh2: RSA SHA256:x => 1 1 ann 2001:db8::1 4
         Failed none for invalid user  from 192.0.2.9 port 4 ssh2 => 99 2 - 192.0.2.9 4
@@ -53,7 +53,7 @@ fn sshd_attempts_parse_with_any_header() {
 }
 
 #[test]
-fn scans_and_routine_lines_are_not_failures() {
+fn sshd_scans_and_routine_lines_are_not_failed_logins() {
     let rows = "Connection closed by 192.0.2.9 port 4 [preauth] => 99 - - 192.0.2.9 4
         banner exchange: Connection from 192.0.2.9 port 4: invalid format => 99 - - 192.0.2.9 4
         Received disconnect from 192.0.2.9 port 4:11: disconnected by user => 99 - - 192.0.2.9 4
@@ -68,7 +68,7 @@ fn scans_and_routine_lines_are_not_failures() {
 }
 
 #[test]
-fn client_cannot_forge_address() {
+fn ssh_client_cannot_forge_logged_source_address() {
     let rows = "Failed password for invalid user a from 1.1.1.1 from ::2 port 4 ssh2 => 1 2 a from 1.1.1.1 ::2 4
         Failed publickey for a from ::2 port 4 ssh2: RSA-CERT ID b from 1.1.1.1 port 1 ssh2 => 1 2 a ::2 4
         Connection closed by invalid user a 1.1.1.1 port 1 ::2 port 4 [preauth] => 99 2 a 1.1.1.1 port 1 ::2 4
@@ -97,7 +97,7 @@ fn su_sudo_and_login_attempts_count_once() {
 }
 
 #[test]
-fn sudo_command_has_actor_and_target_user() {
+fn sudo_parser_extracts_actor_and_target_user() {
     let draft = parse("Jun 15 04:06:19 h sudo:   ann : command not allowed ; PWD=/ ; USER=root ; COMMAND=/bin/a ; b");
     let actual =
         ["actor.user.name", "USER", "process.cmd_line", "status_detail"].map(|field| draft.get_text(field).unwrap());
@@ -106,7 +106,7 @@ fn sudo_command_has_actor_and_target_user() {
 
 proptest! {
     #[test]
-    fn malformed_logins_never_panic(
+    fn login_parsers_never_panic_on_malformed_lines(
         program in "(sshd|su|sudo|login)",
         start in "(Failed x for |Disconnecting |PAM: |User |pam_a\\(b\\): |FAILED LOGIN |drop connection #)",
         rest in "(invalid |user | from | port | ssh2|: |::1|4| FOR |\\PC){0,12}",

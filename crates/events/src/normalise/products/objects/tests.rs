@@ -29,7 +29,7 @@ fn login_fields(user: &str, status_id: u32) -> Value {
 }
 
 #[test]
-fn policy_refusals_do_not_count_as_attempts() {
+fn logins_denied_by_policy_do_not_count_as_password_attempts() {
     for (code, activity_id) in [(50_126, 1), (0, 1), (53_003, 99), (50_105, 99), (500_121, 99)] {
         let object = json!({"id": "7", "userPrincipalName": "ann", "status": {"errorCode": code}});
         assert_event(
@@ -50,7 +50,7 @@ fn policy_refusals_do_not_count_as_attempts() {
 }
 
 #[test]
-fn wrapped_events_are_unwrapped() {
+fn cloud_events_are_extracted_from_collector_wrappers() {
     let inner = json!({"Workload": "AzureActiveDirectory", "Operation": "UserLoginFailed", "UserId": "ann", "ClientIP": ADDRESS});
     assert_event(&json!({"integration": "office365", "office365": inner}), "m365 audit", &login_fields("ann", 2));
     let inner = json!({"eventSource": "s3.amazonaws.com", "eventName": "DeleteBucket"});
@@ -63,7 +63,7 @@ fn wrapped_events_are_unwrapped() {
 }
 
 #[test]
-fn cloudtrail_names_every_kind_of_caller() {
+fn cloudtrail_parser_extracts_user_for_every_identity_type() {
     for (identity, user) in [
         (json!({"type": "IAMUser", "userName": "ann"}), "ann"),
         (json!({"type": "Root", "arn": "arn:aws:iam::1:root", "userName": "alias"}), "root"),
@@ -82,7 +82,7 @@ fn cloudtrail_names_every_kind_of_caller() {
 }
 
 #[test]
-fn entra_sign_ins_parse_in_all_spellings() {
+fn entra_sign_ins_parse_from_all_three_export_formats() {
     let shapes = |code: u32| {
         [
             json!({"category": "SignInLogs", "resultType": code.to_string(), "callerIpAddress": ADDRESS,
@@ -107,7 +107,7 @@ fn entra_sign_ins_parse_in_all_spellings() {
 }
 
 #[test]
-fn azure_logs_get_services_and_rule_aliases() {
+fn azure_parser_adds_services_and_sigma_field_aliases() {
     let change = json!({"displayName": "ConsentContext.IsAdminConsent", "oldValue": null, "newValue": "\"False\""});
     let object = json!({"category": "AuditLogs", "operationName": "Consent to application", "properties": {
         "category": "ApplicationManagement", "activityDisplayName": "Consent to application", "result": "success",
@@ -140,7 +140,7 @@ fn okta_login_counts_once() {
 }
 
 #[test]
-fn kubernetes_uses_final_stage_and_connection_address() {
+fn kubernetes_audit_parser_uses_final_stage_and_connection_address() {
     let object = |stage: &str| {
         let container = json!({"securityContext": {"capabilities": {"add": ["SYS_ADMIN"], "drop": ["ALL"]}}});
         json!({"auditID": "1", "stage": stage, "verb": "create", "user": {"username": "ann"},
@@ -155,7 +155,7 @@ fn kubernetes_uses_final_stage_and_connection_address() {
 }
 
 #[test]
-fn google_logs_get_rule_aliases() {
+fn google_parser_adds_sigma_field_aliases() {
     let object = json!({"logName": "projects/p/logs/cloudaudit.googleapis.com%2Factivity", "protoPayload": {
         "methodName": "storage.buckets.delete", "authenticationInfo": {"principalEmail": "ann"},
         "requestMetadata": {"callerIp": ADDRESS}, "status": {"code": 7}}});
@@ -185,7 +185,7 @@ fn microsoft_365_failed_login_ignores_result_status() {
 }
 
 #[test]
-fn windows_counts_only_human_logons() {
+fn only_human_windows_logons_count_as_login_attempts() {
     let object = |event_id: u32, user: &str, kind: u32| {
         json!({"Channel": "Security", "EventID": event_id, "TargetUserName": user, "LogonType": kind,
             "IpAddress": "::ffff:203.0.113.9", "Status": "0x0"})
@@ -200,7 +200,7 @@ fn windows_counts_only_human_logons() {
 }
 
 #[test]
-fn sensor_events_have_endpoints_and_log_name() {
+fn zeek_suricata_and_osquery_parsers_extract_endpoints_and_log_name() {
     let object = json!({"ts": 1_781_489_099, "id.orig_h": ADDRESS, "id.resp_h": "10.0.0.5", "id.resp_p": 88,
         "request_type": "AS", "client": "ann/EXAMPLE.ORG", "service": "krbtgt/EXAMPLE.ORG", "success": false});
     assert_event(&object, "zeek kerberos", &login_fields("ann", 2));
@@ -221,7 +221,7 @@ fn sensor_events_have_endpoints_and_log_name() {
 }
 
 #[test]
-fn application_event_with_marker_is_unchanged() {
+fn application_event_with_cloud_field_names_stays_unclassified() {
     for object in [json!({"operationName": "GetCart"}), json!({"eventSource": "shop", "eventName": "paid"})] {
         assert_event(&object, "", &json!({"class_uid": 0, "unmapped.parser": null}));
     }
@@ -229,7 +229,7 @@ fn application_event_with_marker_is_unchanged() {
 
 proptest! {
     #[test]
-    fn arbitrary_values_never_panic(members in prop::collection::vec((any::<prop::sample::Index>(), "\\PC{0,9}"), 0..24)) {
+    fn json_product_parsers_never_panic_on_arbitrary_values(members in prop::collection::vec((any::<prop::sample::Index>(), "\\PC{0,9}"), 0..24)) {
         let others = ["eventName", "awsRegion", "eventType", "verb", "events.name", "Operation", "ts", "TargetResources"];
         let names: Vec<&str> = super::markers().chain(others).collect();
         let object: Map<String, Value> =

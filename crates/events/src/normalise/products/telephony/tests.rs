@@ -44,7 +44,7 @@ fn source_address(line: &str) -> Option<String> {
 }
 
 #[test]
-fn caller_cannot_forge_address() {
+fn sip_caller_cannot_forge_logged_source_address() {
     for line in LINES {
         for forgery in FORGERIES {
             let line = line.replace('§', forgery);
@@ -56,7 +56,7 @@ fn caller_cannot_forge_address() {
 }
 
 #[test]
-fn ambiguous_address_is_omitted() {
+fn sip_parsers_omit_source_address_that_may_be_forged() {
     let truncated = format!("[WARNING] sofia_reg.c:3210 Can't find user [{}] from 192.0.2.66", "x".repeat(8_000));
     for line in [
         truncated.as_str(),
@@ -132,14 +132,14 @@ fn dial_plan_resolves_ambiguous_numbers() {
 }
 
 #[test]
-fn refused_call_number_is_not_user_name() {
+fn dialled_number_of_refused_call_is_not_taken_as_user() {
     let fields = parse_fields(&LINES[5].replace("REGISTER", "INVITE").replace('§', "0301234000"));
     assert_eq!(fields.get("user.name"), None);
     assert_eq!(fields["call.to"], "0301234000");
 }
 
 #[test]
-fn direction_prefers_context_and_devices_over_caller() {
+fn call_direction_trusts_context_and_devices_over_caller_id() {
     for (from, to, context, channel, callee, direction, user) in [
         ("+493055501", "005352345678", "office", "2001", "sipgate", "outbound", Some("2001")),
         ("+493055501", "005352345678", "from-internal", "ann", "sipgate", "outbound", Some("ann")),
@@ -197,7 +197,7 @@ fn transferred_call_excludes_time_before_transfer() {
 }
 
 #[test]
-fn refusals_parse_after_any_syslog_tag() {
+fn login_failures_parse_after_syslog_tag_with_or_without_colon() {
     let apache = |text| format!("[Tue Jun 16 10:00:00.000001 2026] [a:error] [pid 1] [remote 203.0.113.9:1] {text}");
     for line in [
         apache("AH01794: user kim: password mismatch: /"),
@@ -220,7 +220,7 @@ fn refusals_parse_after_any_syslog_tag() {
 }
 
 #[test]
-fn carrier_supplies_zone_only_for_fresh_lines() {
+fn time_zone_is_inferred_from_syslog_header_only_for_fresh_lines() {
     for (carrier_time, hours) in [("10:00:09-04:00", 4), ("10:00:09+02:00", -2), ("13:41:00+00:00", 0)] {
         let line = format!("<133>2026-06-16T{carrier_time} pbx fs: 2026-06-16 10:00:00.000000 {}", LINES[5]);
         let time_ms = syslog::to_draft(line.as_bytes(), 1_781_700_000_000).unwrap().time_ms;
@@ -230,7 +230,7 @@ fn carrier_supplies_zone_only_for_fresh_lines() {
 
 proptest! {
     #[test]
-    fn arbitrary_lines_never_panic(index in 0..LINES.len(), text in "[\\PC\"'\\\\%<>;]{0,40}", length in 1..300_usize) {
+    fn telephony_parsers_never_panic_on_arbitrary_lines(index in 0..LINES.len(), text in "[\\PC\"'\\\\%<>;]{0,40}", length in 1..300_usize) {
         let line = LINES[index].replace('§', &text);
         parse_fields(&line);
         to_international(&text);

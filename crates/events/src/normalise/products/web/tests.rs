@@ -20,7 +20,7 @@ fn assert_fields(line: &str, expected: &Value) -> EventDraft {
 }
 
 #[test]
-fn request_parses_identically_in_every_format() {
+fn web_request_parses_identically_from_every_access_log_format() {
     let expected = json!({"src_endpoint.ip": "2001:db8::9", "cs-method": "GET", "cs-uri-stem": "/a", "sc-status": 200,
         "cs-uri-query": ["/a?f=1", "f=1"], "sc-bytes": 512, "cs-user-agent": "curl \"8\"", "cs-referer": null});
     let common = format!("2001:db8::9 - - {LOG_TIME} \"GET /a?f=1 HTTP/1.1\" 200 512");
@@ -44,7 +44,7 @@ fn request_parses_identically_in_every_format() {
 }
 
 #[test]
-fn malformed_requests_retain_address_and_text() {
+fn access_log_parser_keeps_address_and_text_of_malformed_request() {
     for (request, method, target) in [
         ("", None, None),
         ("-", None, None),
@@ -58,7 +58,7 @@ fn malformed_requests_retain_address_and_text() {
 }
 
 #[test]
-fn only_401_with_user_is_failed_login() {
+fn only_http_401_with_user_name_counts_as_failed_login() {
     let line = |user: &str| format!("192.0.2.9 - {user} {LOG_TIME} \"GET /admin HTTP/1.1\" 401 179");
     let expected = json!({"user.name": "Ann [x] \"Lee", "status_id": 2, "cs-uri-stem": "/admin", "c-ip": "192.0.2.9"});
     let draft = assert_fields(&line(r"Ann [x] \x22Lee"), &expected);
@@ -67,7 +67,7 @@ fn only_401_with_user_is_failed_login() {
 }
 
 #[test]
-fn error_logs_have_service_client_and_refused_user() {
+fn error_log_parser_extracts_service_client_and_user() {
     let nginx = "2026/06/15 02:04:59 [error] 12#12: *1";
     let apache = "[Mon Jun 15 02:04:59.000123 2026] [auth_basic:error] [pid 1:tid 2]";
     for (line, service, client, user) in [
@@ -84,7 +84,7 @@ fn error_logs_have_service_client_and_refused_user() {
 
 proptest! {
     #[test]
-    fn user_and_request_cannot_forge_address(user in "(\\] | \\[|\\PC){1,9}", request in "(\\\\|\"|\\PC){0,20}") {
+    fn user_name_and_request_cannot_forge_address_in_access_log(user in "(\\] | \\[|\\PC){1,9}", request in "(\\\\|\"|\\PC){0,20}") {
         let escape = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
         let line = format!("192.0.2.9 - {} {LOG_TIME} \"{}\" 404 7", escape(&user), escape(&request));
         assert_fields(&line, &json!({"src_endpoint.ip": "192.0.2.9", "sc-status": 404, "sc-bytes": 7}));

@@ -13,9 +13,9 @@ const LINE_SIZE_BYTES_MAX: usize = 64 * 1024;
 struct TailFixture {
     folder: tempfile::TempDir,
     framing: Framing,
-    join: Option<LineJoiner>,
+    joiner: Option<LineJoiner>,
     pattern: &'static str,
-    tail: Option<FileTailer>,
+    tailer: Option<FileTailer>,
     now: Duration,
     rotations: u64,
     /// The number of lines written.
@@ -35,9 +35,9 @@ impl TailFixture {
         Self {
             folder,
             framing: Framing::Lines,
-            join: None,
+            joiner: None,
             pattern,
-            tail: None,
+            tailer: None,
             now,
             rotations: 0,
             lines_written: 0,
@@ -47,23 +47,23 @@ impl TailFixture {
     }
     /// Returns a fixture in which a record begins with the line `header`.
     fn with_multiline() -> Self {
-        Self { join: Some(MultilinePattern::Starts("^header".into()).compile().unwrap()), ..Self::new("log") }
+        Self { joiner: Some(MultilinePattern::Starts("^header".into()).compile().unwrap()), ..Self::new("log") }
     }
     fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
-    fn tail(&mut self) -> &mut FileTailer {
+    fn tailer(&mut self) -> &mut FileTailer {
         let settings = TailSettings {
             name: "t".into(),
             patterns: vec![self.path(self.pattern).to_str().unwrap().to_owned()],
             framing: self.framing,
-            join: self.join.clone(),
+            joiner: self.joiner.clone(),
             from_end: false,
             idle_timeout: IDLE_TIMEOUT,
-            checkpoint: self.path("checkpoint"),
-            files: FileCipher::plain(),
+            checkpoint_path: self.path("checkpoint"),
+            cipher: FileCipher::plain(),
         };
-        self.tail.get_or_insert_with(|| FileTailer::open(settings, 1).unwrap())
+        self.tailer.get_or_insert_with(|| FileTailer::open(settings, 1).unwrap())
     }
     fn append(&mut self, bytes: &[u8]) {
         let path = self.path("log");
@@ -79,7 +79,7 @@ impl TailFixture {
     fn is_tracked(&self) -> bool {
         let Ok(metadata) = std::fs::metadata(self.path("log")) else { return true };
         let stored = || FileCheckpoint::load(&self.path("checkpoint"), &FileCipher::plain(), 1).unwrap().0;
-        let checkpoint = self.tail.as_ref().map_or_else(stored, |tail| tail.checkpoint.clone());
+        let checkpoint = self.tailer.as_ref().map_or_else(stored, |tail| tail.checkpoint.clone());
         checkpoint.files.values().any(|entry| entry.inode == metadata.ino())
     }
     fn rename(&mut self) {
@@ -98,9 +98,9 @@ impl TailFixture {
     }
     fn read(&mut self, chunks: usize) {
         let now = self.now;
-        self.tail().scan(now, u64::MAX);
+        self.tailer().scan(now, u64::MAX);
         for _ in 0..chunks {
-            match self.tail().next_chunk().unwrap() {
+            match self.tailer().next_chunk().unwrap() {
                 Some(chunk) => self.pending.push(chunk),
                 None => break,
             }
@@ -114,11 +114,11 @@ impl TailFixture {
                 let previous = self.durable.insert(position.clone(), text.clone());
                 assert!(previous.is_none_or(|previous| previous == text), "{position:?} was another line");
             }
-            self.tail().acknowledge(chunk.file, chunk.end);
+            self.tailer().acknowledge(chunk.file, chunk.end);
         }
     }
     fn store(&mut self) {
-        self.tail().store_checkpoint().unwrap();
+        self.tailer().store_checkpoint().unwrap();
     }
     /// Simulates a crash. If `is_delivered` is set, the returned records became durable without an acknowledgement.
     fn crash(&mut self, is_delivered: bool) {
@@ -126,11 +126,11 @@ impl TailFixture {
             self.acknowledge_pending();
         }
         self.pending.clear();
-        self.tail = None;
+        self.tailer = None;
     }
     fn reject_pending(&mut self) {
         let files: BTreeSet<u64> = self.pending.drain(..).map(|chunk| chunk.file).collect();
-        files.into_iter().for_each(|file| self.tail().rewind(file));
+        files.into_iter().for_each(|file| self.tailer().rewind(file));
     }
     /// Reads until there are no new records.
     fn drain(&mut self) {
@@ -183,7 +183,7 @@ fn arbitrary_steps() -> impl Strategy<Value = Vec<TailAction>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
     #[test]
-    fn lines_arrive_once_despite_rotation_and_crashes(steps in arbitrary_steps()) {
+    fn tailed_lines_arrive_once_despite_rotation_and_crashes(steps in arbitrary_steps()) {
         let mut fixture = TailFixture::new("log");
         for step in steps {
             match step {
@@ -256,7 +256,7 @@ proptest! {
 }
 
 #[test]
-fn flushed_joined_record_is_stable_across_crash() {
+fn flushed_multiline_record_keeps_its_end_after_crash() {
     let mut fixture = TailFixture::with_multiline();
     fixture.append(b"header\n a\nheader\n b\n");
     fixture.drain();
@@ -271,7 +271,7 @@ fn flushed_joined_record_is_stable_across_crash() {
 }
 
 #[test]
-fn pending_joined_lines_survive_truncation() {
+fn incomplete_multiline_record_survives_file_truncation() {
     let mut fixture = TailFixture::with_multiline();
     for text in ["header\n a\n", "header\n b\nheader\n c\n"] {
         fixture.append(text.as_bytes());
@@ -281,11 +281,11 @@ fn pending_joined_lines_survive_truncation() {
     fixture.drain();
     let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
     assert_eq!(texts, ["header\n a", "header\n b", "header\n c"]);
-    assert_eq!(fixture.tail().lost_files, 0);
+    assert_eq!(fixture.tailer().lost_files, 0);
 }
 
 #[test]
-fn same_length_overwrite_counts_as_new_file() {
+fn tailer_treats_same_length_overwrite_as_new_file() {
     let mut fixture = TailFixture::new("log");
     fixture.append(b"header\nfirst\n");
     fixture.drain();
@@ -297,7 +297,7 @@ fn same_length_overwrite_counts_as_new_file() {
 }
 
 #[test]
-fn idle_renamed_file_flushes_unterminated_line() {
+fn tailer_flushes_unterminated_line_of_idle_renamed_file() {
     let mut fixture = TailFixture::new("log");
     fixture.append(b"a\nb");
     fixture.drain();
@@ -308,11 +308,11 @@ fn idle_renamed_file_flushes_unterminated_line() {
     fixture.drain();
     let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
     assert_eq!(texts, ["a", "b"]);
-    assert_eq!(fixture.tail().open_count(), 0, "a finished file is closed");
+    assert_eq!(fixture.tailer().open_count(), 0, "a finished file is closed");
 }
 
 #[test]
-fn flushed_line_is_resent_whole_when_continued() {
+fn tailer_resends_flushed_line_whole_when_it_grows() {
     let mut fixture = TailFixture::new("log");
     fixture.append(b"a\nb");
     fixture.drain();
@@ -338,7 +338,7 @@ fn flushed_line_is_resent_whole_when_continued() {
 }
 
 #[test]
-fn utf_16_files_split_into_lines() {
+fn tailer_splits_utf_16_files_into_lines() {
     for (to_bytes, bom) in
         [(u16::to_le_bytes as fn(u16) -> [u8; 2], "\u{feff}"), (u16::to_be_bytes, "\u{feff}"), (u16::to_le_bytes, "")]
     {
@@ -357,7 +357,7 @@ fn utf_16_files_split_into_lines() {
 }
 
 #[test]
-fn multiline_or_large_object_is_one_record() {
+fn tailer_reads_multiline_or_large_json_as_one_record() {
     let mut fixture = TailFixture::new("log");
     fixture.framing = Framing::Json;
     let record = format!("{{\"a\":\"{}\"}}", "x".repeat(1000));
@@ -372,7 +372,7 @@ fn multiline_or_large_object_is_one_record() {
 }
 
 #[test]
-fn overlong_line_is_skipped_across_restart() {
+fn tailer_keeps_skipping_overlong_line_after_restart() {
     let mut fixture = TailFixture::new("log");
     fixture.append(b"a\n");
     fixture.append(&vec![b'x'; 5 * LINE_SIZE_BYTES_MAX]);
@@ -381,7 +381,7 @@ fn overlong_line_is_skipped_across_restart() {
     let is_valid: Vec<bool> = records.map(|record| record.bytes.is_ok()).collect();
     assert_eq!(is_valid, [true, false]);
     let ends: Vec<(u64, FileCursor)> = fixture.pending.drain(..).map(|chunk| (chunk.file, chunk.end)).collect();
-    ends.into_iter().for_each(|(file, end)| fixture.tail().acknowledge(file, end));
+    ends.into_iter().for_each(|(file, end)| fixture.tailer().acknowledge(file, end));
     fixture.store();
     fixture.crash(false);
     fixture.append(b"still x\nb\n");
@@ -392,7 +392,7 @@ fn overlong_line_is_skipped_across_restart() {
 }
 
 #[test]
-fn unclosed_quote_rejects_one_line() {
+fn tailer_rejects_only_csv_line_with_unclosed_quote() {
     let mut fixture = TailFixture::new("log");
     fixture.framing = Framing::Csv { delimiter: b',' };
     fixture.append(b"time,badge\n1,\"open\n");
@@ -406,22 +406,22 @@ fn unclosed_quote_rejects_one_line() {
 }
 
 #[test]
-fn from_end_starts_at_next_complete_line() {
+fn tailing_from_end_starts_at_next_complete_line() {
     let mut fixture = TailFixture::new("log");
     fixture.append(b"old\nhal");
-    let patterns = fixture.tail().settings.patterns.clone();
-    fixture.tail = None;
+    let patterns = fixture.tailer().settings.patterns.clone();
+    fixture.tailer = None;
     let settings = TailSettings {
         name: "t".into(),
         patterns,
         framing: Framing::Lines,
-        join: None,
+        joiner: None,
         from_end: true,
         idle_timeout: IDLE_TIMEOUT,
-        checkpoint: fixture.path("other"),
-        files: FileCipher::plain(),
+        checkpoint_path: fixture.path("other"),
+        cipher: FileCipher::plain(),
     };
-    fixture.tail = Some(FileTailer::open(settings, 1).unwrap());
+    fixture.tailer = Some(FileTailer::open(settings, 1).unwrap());
     fixture.read(9);
     fixture.append(b"f\nnew\n");
     fixture.drain();
@@ -430,7 +430,7 @@ fn from_end_starts_at_next_complete_line() {
 }
 
 #[test]
-fn symlinked_file_is_read_once() {
+fn tailer_reads_symlinked_file_once() {
     let mut fixture = TailFixture::new("*");
     fixture.append(b"a\n");
     std::os::unix::fs::symlink(fixture.path("log"), fixture.path("link")).unwrap();
@@ -455,7 +455,7 @@ impl TailFixture {
         while idle < 4 {
             self.now += FLUSH_AFTER;
             self.read(usize::MAX);
-            assert!(self.tail().open_count() <= FILES_MAX as u64);
+            assert!(self.tailer().open_count() <= FILES_MAX as u64);
             idle = if self.pending.is_empty() { idle + 1 } else { 0 };
             records += self.pending.iter().map(|chunk| chunk.records.len()).sum::<usize>();
             self.acknowledge_pending();
@@ -466,7 +466,7 @@ impl TailFixture {
 }
 
 #[test]
-fn many_files_are_read_once_oldest_first() {
+fn tailer_reads_many_files_once_and_oldest_first() {
     let mut fixture = TailFixture::new("**/*.log");
     fixture.write_call_files(SCAN_STEPS_MAX);
     for round in 0..40 {
@@ -476,16 +476,16 @@ fn many_files_are_read_once_oldest_first() {
     }
     let lines = fixture.durable_line_numbers();
     assert!(lines.len() > FILES_MAX && lines.iter().all(|line| *line as usize <= lines.len() + FILES_MAX));
-    assert!(fixture.tail().unread_count() > 0);
+    assert!(fixture.tailer().unread_count() > 0);
     fixture.catch_up();
     fixture.crash(false);
     fixture.write_call_files(3);
-    assert_eq!((fixture.catch_up(), fixture.tail().unread_count(), fixture.tail().lost_files), (3, 0, 0));
+    assert_eq!((fixture.catch_up(), fixture.tailer().unread_count(), fixture.tailer().lost_files), (3, 0, 0));
     assert_eq!(fixture.durable_line_numbers(), (1..=fixture.lines_written).collect::<Vec<_>>());
 }
 
 #[test]
-fn closed_file_resumes_even_after_rotation() {
+fn tailer_resumes_closed_file_even_after_rotation() {
     let mut fixture = TailFixture::new("*.log");
     fixture.write_call_files(2 * FILES_MAX);
     fixture.catch_up();
@@ -500,10 +500,10 @@ fn closed_file_resumes_even_after_rotation() {
 }
 
 #[test]
-fn from_end_skips_existing_files_and_forgets_deleted() {
+fn tailing_from_end_skips_existing_files_and_forgets_deleted_ones() {
     let mut fixture = TailFixture::new("*.log");
     fixture.write_call_files(3 * FILES_MAX);
-    fixture.tail().settings.from_end = true;
+    fixture.tailer().settings.from_end = true;
     assert_eq!(fixture.catch_up(), 0);
     fixture.write_call_files(1);
     assert_eq!(fixture.catch_up(), 1);
@@ -516,11 +516,11 @@ fn from_end_skips_existing_files_and_forgets_deleted() {
 }
 
 #[test]
-fn unreadable_path_counts_as_unread() {
+fn tailer_counts_unreadable_path_as_unread_file() {
     let mut fixture = TailFixture::new("*.log");
     std::os::unix::fs::symlink("loop.log", fixture.path("loop.log")).unwrap();
     fixture.drain();
-    assert_eq!(fixture.tail().unread_count(), 1);
+    assert_eq!(fixture.tailer().unread_count(), 1);
 }
 
 #[test]
@@ -537,6 +537,6 @@ fn copytruncate_rotation_loses_no_unread_lines() {
         fixture.truncate();
         fixture.write_line();
         fixture.drain();
-        assert_eq!((fixture.durable_line_numbers(), fixture.tail().lost_files), (vec![1, 2, 3], 0));
+        assert_eq!((fixture.durable_line_numbers(), fixture.tailer().lost_files), (vec![1, 2, 3], 0));
     }
 }
