@@ -178,15 +178,6 @@ impl Rollout {
         &self.phase
     }
 
-    /// Returns the set that is kept beside the active one: the candidate in shadow, or the target of a rollback.
-    pub fn secondary(&self) -> Option<RuleSetId> {
-        match &self.phase {
-            RolloutPhase::Steady => None,
-            RolloutPhase::Shadow(candidate) => Some(candidate.set),
-            RolloutPhase::Watched { previous, .. } => Some(*previous),
-        }
-    }
-
     /// Processes one input and appends the resulting actions to `effects`.
     pub fn step(&mut self, now_ms: u64, input: Input, effects: &mut Vec<Effect>) {
         match input {
@@ -298,10 +289,6 @@ impl Rollout {
 }
 
 impl RolloutCandidate {
-    pub fn set(&self) -> RuleSetId {
-        self.set
-    }
-
     /// Returns the number of alerts by rule id that the set raised in this phase, or would have raised in shadow.
     pub fn alerts(&self) -> &BTreeMap<Arc<str>, u64> {
         &self.alerts

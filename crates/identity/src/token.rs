@@ -161,11 +161,6 @@ impl SessionKeys {
         keys.map(|keys| keys.for_kind(kind))
     }
 
-    /// Returns the id of the key that signs.
-    pub fn signing_key_id(&self) -> KeyId {
-        *self.active.last_key_value().expect("there is at least one key since construction").0
-    }
-
     pub(crate) fn seal<T: Serialize>(&self, kind: TokenKind, body: &T) -> String {
         let (id, keys) = self.active.last_key_value().expect("there is at least one key since construction");
         let encoded = model::codec::encode(body);

@@ -114,10 +114,6 @@ impl IncidentIndex {
     pub fn is_empty(&self) -> bool {
         self.state.incidents.is_empty()
     }
-    /// Returns the position of the latest change of all incidents.
-    pub fn last_order(&self) -> Option<ChangeOrder> {
-        self.logs.values().filter_map(|log| log.keys().next_back()).max().copied()
-    }
     /// Returns the number of recorded changes of an incident, including void ones but not those of merged incidents.
     pub fn log_len(&self, id: IncidentId) -> usize {
         self.logs.get(&id).map_or(0, BTreeMap::len)

@@ -15,9 +15,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The most assets whose criticality is considered.
-pub const ASSETS_MAX: usize = 100_000;
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Criticality {
@@ -55,7 +52,7 @@ pub struct RiskWeights {
     pub half_life_ms: u64,
     /// The increase of the score for each further tactic, in percent.
     pub tactic_percent: u64,
-    /// The entities that are not [`Criticality::Normal`]; at most [`ASSETS_MAX`].
+    /// The entities that are not [`Criticality::Normal`].
     pub assets: BTreeMap<Entity, Criticality>,
 }
 

@@ -1,7 +1,6 @@
 //! HMAC-SHA256 (RFC 2104). Tags must only be compared in constant time.
 
 use aws_lc_rs::{constant_time, digest, hmac};
-use model::entropy::Entropy;
 
 use crate::{KeyError, Secret, encoding};
 
@@ -44,11 +43,6 @@ impl MacKey {
     /// Creates a key from bytes of any length (RFC 2104), for secrets that are shared with external systems.
     pub fn from_bytes(bytes: &[u8]) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, bytes))
-    }
-
-    /// Generates a new key. Use [`Secret::generate`] and [`MacKey::new`] if it must be stored.
-    pub fn generate(entropy: &dyn Entropy) -> Self {
-        Self::new(&Secret::generate(entropy))
     }
 
     pub fn sign(&self, message: &[u8]) -> Tag {

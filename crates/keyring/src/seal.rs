@@ -45,11 +45,6 @@ impl SealKey {
         }
     }
 
-    /// Generates a new key. Use [`Secret::generate`] and [`SealKey::new`] if it must be stored.
-    pub fn generate(entropy: &dyn Entropy) -> Self {
-        Self::new(&Secret::generate(entropy))
-    }
-
     /// Seals a value with a random nonce. `associated` is authenticated but not stored; opening needs the same data.
     pub fn seal(&self, entropy: &dyn Entropy, plaintext: &[u8], associated: &[u8]) -> Vec<u8> {
         let mut nonce = [0; NONCE_SIZE_BYTES];

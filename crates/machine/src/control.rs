@@ -336,8 +336,8 @@ impl ControlMachine {
             ControlCommand::RotateKeys { change, draft } => {
                 (rotation::apply_change(control, view, change, hlc.wall_ms()), draft)
             }
-            ControlCommand::TruncateAuditLog { before: previous_policy, draft } => {
-                (ControlOutcome::Done, draft.with_first_entry(log_writer.truncate(view, previous_policy)))
+            ControlCommand::TruncateAuditLog { before, draft } => {
+                (ControlOutcome::Done, draft.with_first_entry(log_writer.truncate(view, before)))
             }
             ControlCommand::Topology { update, draft } => {
                 (topology::replace(control, view, *update, hlc.wall_ms()), draft)

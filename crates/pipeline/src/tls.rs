@@ -12,7 +12,6 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -158,7 +157,6 @@ pub struct ReloadingTlsConfig {
     protocols: &'static [&'static [u8]],
     current: ArcSwap<ServerConfig>,
     last_check: Mutex<LastCheck>,
-    failure_count: AtomicU64,
 }
 
 /// Inode, modification time and length.
@@ -176,7 +174,7 @@ impl ReloadingTlsConfig {
         let stamps = read_stamps(&files);
         let current = ArcSwap::from_pointee(files.load(protocols)?);
         let last_check = Mutex::new(LastCheck { checked_at: Duration::ZERO, stamps });
-        Ok(Self { files, protocols, current, last_check, failure_count: AtomicU64::new(0) })
+        Ok(Self { files, protocols, current, last_check })
     }
 
     /// Returns the configuration for the next connection. Checks the files if `interval` has passed since the last
@@ -194,18 +192,12 @@ impl ReloadingTlsConfig {
                         tracing::info!(path = %self.files.certificate.display(), "a changed certificate was reloaded");
                     }
                     Err(error) => {
-                        self.failure_count.fetch_add(1, Ordering::Relaxed);
                         tracing::warn!(%error, "cannot use the changed certificate: keeping the old one");
                     }
                 }
             }
         }
         self.current.load_full()
-    }
-
-    /// Returns how often changed files could not be used.
-    pub fn failure_count(&self) -> u64 {
-        self.failure_count.load(Ordering::Relaxed)
     }
 }
 

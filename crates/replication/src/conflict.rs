@@ -15,10 +15,6 @@ use std::fmt;
 pub struct ConflictId([u8; 16]);
 
 impl ConflictId {
-    /// Creates an id from bytes read from storage or from a request.
-    pub const fn new(bytes: [u8; 16]) -> Self {
-        Self(bytes)
-    }
     pub const fn bytes(self) -> [u8; 16] {
         self.0
     }

@@ -37,7 +37,7 @@ macro_rules! operations {
         impl S3 for Endpoint {
             $(async fn $method(&self, mut request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let requester = request.extensions.remove::<Requester>().expect("the guard admits no request without a session");
-                let withheld = request.extensions.get::<VerifiedRequest>().map(|verified| verified.withheld.clone());
+                let withheld = request.extensions.get::<VerifiedRequest>().map(|verified| verified.withheld_headers.clone());
                 request.headers.extend(withheld.unwrap_or_default());
                 Ok($handler(self, &requester, request).await?)
             })*

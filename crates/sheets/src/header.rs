@@ -8,6 +8,8 @@ use csv_core::ReadRecordResult;
 use events::source::text;
 use std::cell::RefCell;
 
+pub use csv::StringRecord;
+
 /// The maximum number of rows before the header, such as titles, dates or `sep=;`. Comments do not count.
 const PREAMBLE_ROWS_MAX: usize = 20;
 
@@ -49,7 +51,7 @@ thread_local! {
 }
 
 /// Returns the cells of a row; none if it is empty.
-pub fn parse_cells(row: &[u8], delimiter: u8) -> csv::StringRecord {
+pub fn parse_cells(row: &[u8], delimiter: u8) -> StringRecord {
     let text = text::decode_line(row);
     PARSER.with_borrow_mut(|(cached_delimiter, parser)| {
         if *cached_delimiter != delimiter {
@@ -61,8 +63,8 @@ pub fn parse_cells(row: &[u8], delimiter: u8) -> csv::StringRecord {
     })
 }
 
-fn parse_row(parser: &mut csv_core::Reader, text: &str, delimiter: u8) -> csv::StringRecord {
-    let mut cells = csv::StringRecord::new();
+fn parse_row(parser: &mut csv_core::Reader, text: &str, delimiter: u8) -> StringRecord {
+    let mut cells = StringRecord::new();
     // A cell is never longer than its text, and each but the last has a delimiter. The parser needs one spare slot.
     let mut output = vec![0; text.len() + 1];
     let mut ends = vec![0; memchr::memchr_iter(delimiter, text.as_bytes()).count() + 2];
@@ -92,7 +94,7 @@ mod tests {
             for delimiter in *b",;x" {
                 let mut reader = csv::ReaderBuilder::new();
                 let reader = reader.has_headers(false).flexible(true).delimiter(delimiter);
-                let mut expected = csv::StringRecord::new();
+                let mut expected = StringRecord::new();
                 reader.from_reader(row.as_bytes()).read_record(&mut expected).unwrap();
                 prop_assert_eq!(parse_cells(row.as_bytes(), delimiter), expected);
             }

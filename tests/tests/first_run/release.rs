@@ -71,7 +71,7 @@ fn interrupted_release_script_resumes_in_middle_of_step() {
     assert_eq!(calls, ["soak 100 180 18", "soak 100 180 19"]);
     assert!(run_release(&machine, &["--only", "upgrade"]).2.is_empty(), "it has passed");
     assert_eq!(run_release(&machine, &["upgrade"]).2, ["upgrade --release old", "upgrade --release new"]);
-    assert_eq!(run_release(&machine, &["slow"]).2[..2], ["test slow grows", "test slow a_hundred_thousand"]);
+    assert_eq!(run_release(&machine, &["slow"]).2[..2], ["test slow grows", "test slow many_generated"]);
     assert_eq!(run_release(&machine, &["--new", "demo"]).0, Some(1), "the other steps are open again");
     assert!(fs::read_to_string(slice).unwrap().ends_with('\n'), "a new run draws its seeds");
 }

@@ -92,20 +92,12 @@ impl DetailDigest {
     pub fn from_encoded(encoded: &[u8]) -> Self {
         Self(Sha256::digest(encoded).into())
     }
-
-    pub fn as_bytes(&self) -> &[u8; 32] {
-        &self.0
-    }
 }
 
 impl Salt {
     /// Creates a salt from random bytes.
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
-    }
-
-    pub fn as_bytes(&self) -> &[u8; 16] {
-        &self.0
     }
 }
 

@@ -4,7 +4,6 @@
 //! and none may show an attestation as enforcement. [`countersign`] and [`witness`] are the two sides of
 //! countersigning.
 
-pub(crate) mod conditions;
 pub mod countersign;
 mod evidence;
 mod html;

@@ -6,7 +6,7 @@ use model::duration::DAY_MS;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-pub(super) const ALL_CONDITIONS: [&[Condition]; 10] = [
+pub(super) const ALL_CONDITIONS: [&[Condition]; 9] = [
     super::conditions::CONDITIONS,
     super::topology::CONDITIONS,
     crate::continuity::conditions::CONDITIONS,
@@ -14,7 +14,6 @@ pub(super) const ALL_CONDITIONS: [&[Condition]; 10] = [
     crate::processing::conditions::CONDITIONS,
     crate::registers::conditions::CONDITIONS,
     crate::releases::conditions::CONDITIONS,
-    crate::reports::conditions::CONDITIONS,
     crate::sites::conditions::CONDITIONS,
     crate::subjects::conditions::CONDITIONS,
 ];

@@ -170,27 +170,6 @@ pub enum CorrelationKind {
 }
 
 impl CorrelationKind {
-    /// Returns the type with its special features, in the terms of rule authors.
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::EventCount { .. } => "event_count",
-            Self::ValueCount { .. } => "value_count",
-            Self::Temporal { .. } => "temporal",
-            Self::TemporalOrdered { .. } => "temporal_ordered",
-            Self::BoundedRuleCount { ordered: false, .. } => "temporal with bounds other than gt or gte",
-            Self::BoundedRuleCount { ordered: true, .. } => "temporal_ordered with bounds other than gt or gte",
-            Self::BoundedCount { fields, .. } if fields.is_empty() => "event_count with bounds other than gt or gte",
-            Self::BoundedCount { .. } => "value_count with bounds other than gt or gte",
-            Self::Aggregation { aggregate: Aggregate::Sum, .. } => "value_sum",
-            Self::Aggregation { aggregate: Aggregate::Average, .. } => "value_avg",
-            Self::Aggregation { aggregate: Aggregate::Percentile(_) | Aggregate::Share, .. } => "value_percentile",
-            Self::Expression { ordered: false, .. } => "temporal with an extended condition",
-            Self::Expression { ordered: true, .. } => "temporal_ordered with an extended condition",
-            Self::FirstSeen => "first_seen",
-            Self::Overlap { .. } => "overlap",
-        }
-    }
-
     /// Returns whether it tells its rules apart (the temporal types) instead of pooling their matches.
     pub(crate) fn is_temporal(&self) -> bool {
         match self {

@@ -188,10 +188,6 @@ pub enum DeadlineKind {
 }
 
 impl DeadlineKind {
-    /// All kinds.
-    pub const ALL: [Self; 4] =
-        [Self::GdprAuthority, Self::Nis2EarlyWarning, Self::Nis2Notification, Self::ProcessorNotice];
-
     /// The name used in the API.
     pub const fn name(self) -> &'static str {
         match self {

@@ -45,10 +45,10 @@ pub(super) fn encrypted_env(store_key: &StoreKey) -> rocksdb::Env {
         begin: create_file_key,
         open: open_file_key,
         apply,
-        end,
-        release,
-        hold,
-        resume,
+        end: free_file_key,
+        release: free_store_key,
+        hold: block_rotation,
+        resume: unblock_rotation,
     };
     // SAFETY: the C++ side copies the functions, and returns an owned `rocksdb_env_t`, which `Env` frees.
     unsafe { rocksdb::Env::from_raw(holdfast_encrypted_env(&callbacks).cast()) }

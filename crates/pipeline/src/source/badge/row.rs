@@ -8,7 +8,7 @@ use crate::time_parser::TimeParser;
 use events::RejectReason;
 use events::source::badge::{BadgeDirection, BadgeOutcome, BadgeUse};
 use serde::{Deserialize, Serialize};
-use sheets::header;
+use sheets::header::{self, StringRecord};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -34,7 +34,7 @@ pub(super) struct TableHeader {
     delimiter: u8,
     indexes: BTreeMap<BadgeColumn, usize>,
     extra_columns: Vec<(usize, String)>,
-    row: csv::StringRecord,
+    row: StringRecord,
 }
 
 impl RowParser {
@@ -157,7 +157,7 @@ impl RowParser {
     }
 }
 
-fn split_cells(bytes: &[u8], delimiter: u8, line: u64) -> Result<csv::StringRecord, RejectReason> {
+fn split_cells(bytes: &[u8], delimiter: u8, line: u64) -> Result<StringRecord, RejectReason> {
     let row = header::parse_cells(bytes, delimiter);
     let is_valid = (1..=COLUMNS_MAX).contains(&row.len());
     if is_valid { Ok(row) } else { Err(RejectReason::BadRow { line, column: "all".to_owned() }) }
