@@ -25,6 +25,7 @@ pub async fn run_throttled<T>(request_count: impl Fn() -> u64, step: impl Future
     let ended = Instant::now();
     let pause_max =
         longest_pause(ended - started, processor_time().zip(cpu_before).map(|(now, cpu_before)| now - cpu_before));
+    assert!(pause_max <= PAUSE_MAX && pause_max <= 3 * (ended - started), "a pause exceeds its limits");
     loop {
         let requests = u32::try_from(request_count().saturating_sub(count_before)).unwrap_or(u32::MAX);
         let resume_at = ended + pause_max.min(PAUSE_PER_REQUEST * requests);

@@ -46,6 +46,8 @@ pub(crate) fn plan_rebalance(facts: ClusterFacts<'_>) -> ChangePlan {
     }
     empty_home_group(&mut next, &budget, &sizes);
     while move_partition(&mut next, &mut budget, &sizes) {}
+    let platform_group = |topology: &Topology| topology.partition_group(topology.cluster.partition(TenantId::PLATFORM));
+    assert_eq!(platform_group(&next), platform_group(facts.topology), "a rebalance moves the platform's partition");
     let leaders: usize = regions.iter().map(|region| spread_leaders(&mut next, *region)).sum();
     mark_unsettled(facts.topology, &mut next);
     let groups = usize::from(next.group_count());

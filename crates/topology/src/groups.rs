@@ -44,6 +44,7 @@ pub(crate) fn plan(facts: ClusterFacts<'_>, total: u16) -> Result<ChangePlan, Pl
     for group in added() {
         next.extension.founders.insert(group, next.layout.replicas[&group].iter().copied().collect());
     }
+    assert!(next.group_count() >= topology.group_count(), "the number of groups shrinks");
     let mut plan = ChangePlan::new(format!("grow to {total} groups"), next);
     plan.warnings.push("groups are never removed, and get records with the next rebalance".into());
     Ok(plan)

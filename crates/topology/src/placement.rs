@@ -79,5 +79,7 @@ fn choose_voters(
     let stays = |node: &NodeId| topology.node_state(*node) == Some(NodeState::Draining) && Some(*node) != evicted;
     let vacancies = REPLICATION_FACTOR.saturating_sub(voters.len());
     voters.extend(old.iter().copied().filter(stays).take(vacancies));
+    assert!(old.iter().all(|node| voters.contains(node) || !active.contains(node)), "an active voter loses its vote");
+    assert!(voters.iter().all(|node| old.contains(node) || active.contains(node)), "an inactive node gets a vote");
     voters
 }

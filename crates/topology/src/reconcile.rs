@@ -151,6 +151,7 @@ async fn reconcile(node: &Node, group: &RaftGroup, catch_up_target: &mut Option<
             timeout(STEP_TIMEOUT, group.change_members(&members, step)).await
         }
         ReconcileAction::TransferLeader(to) => {
+            assert!(to != node.local.id && members.voters.contains(&to), "the next leader is not another voter");
             let mut group_changes = group.watch_leadership();
             let result = timeout(STEP_TIMEOUT, group.transfer_leader(to)).await;
             let _ = timeout(IDLE_INTERVAL, group_changes.changed()).await;
@@ -236,6 +237,7 @@ impl LeaderView<'_> {
         } else {
             return None;
         };
+        assert!(next.iter().all(|id| members.contains(*id)), "a node becomes a voter without having been a learner");
         let has_majority = 2 * next.iter().filter(|id| self.is_live(**id)).count() > next.len();
         (has_majority && next != members.voters)
             .then_some(ReconcileAction::ChangeMembers(MembershipStep::SetVoters(next)))

@@ -57,6 +57,8 @@ pub(super) fn handle_demand(
     }
     let demand = demands.get_mut(&tenant).filter(|demand| demand.epoch == epoch)?;
     demand.last_requested = now;
+    let is_done = matches!(demand.state, BackupState::Done { .. });
+    assert!(!is_done || demand.backup.is_some(), "a demand is done only after a backup was recorded for it");
     Some(demand.state.clone())
 }
 

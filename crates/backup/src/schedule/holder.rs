@@ -244,6 +244,7 @@ impl HolderService {
         let mut jobs = self.jobs.lock();
         let job = jobs.get_mut(&(sender, request.group)).filter(|job| job.attempt_id == request.attempt_id)?;
         if let Some(options) = job.options_sender.take() {
+            assert!(job.outcome.borrow().is_none(), "a job writes only after its attempt has asked for it");
             options.send(request.options).ok()?;
         }
         Some(job.outcome.clone())

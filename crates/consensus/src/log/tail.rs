@@ -104,6 +104,7 @@ impl LogTail {
 
     /// Drops entries that are on disk from memory until the cache is within its limit.
     pub(super) fn evict(&mut self) {
+        assert!(!self.cache.is_empty() || self.cache_bytes == 0, "an empty cache still counts bytes");
         while self.cache_bytes > CACHE_BYTES_MAX && self.first_cached_index() < self.written_end {
             self.pop_front();
         }

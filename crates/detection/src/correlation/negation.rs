@@ -74,6 +74,7 @@ impl NegationState {
             if first.time_ms.saturating_add(plan.timespan_ms) >= until_ms {
                 break;
             }
+            assert!(self.last_evaluated < Some(first), "windows are evaluated in order, once each");
             self.last_evaluated = Some(first);
             let match_term = |term| {
                 if ordered { self.match_ordered(plan, term, first) } else { self.match_unordered(plan, term, first) }

@@ -70,6 +70,8 @@ impl<K: Ord + Copy, V> OrderedMap<K, V> {
                 return;
             }
             Some((chunk, Err(offset))) => {
+                assert!(key < self.chunks[chunk][offset].0, "a new key sorts before its successor");
+                assert!(offset == 0 || self.chunks[chunk][offset - 1].0 < key, "a new key sorts after its predecessor");
                 self.chunks[chunk].insert(offset, (key, value));
                 if self.chunks[chunk].len() >= 2 * CHUNK_ENTRIES {
                     let half = self.chunks[chunk].split_off(CHUNK_ENTRIES);
@@ -95,6 +97,7 @@ impl<K: Ord + Copy, V> OrderedMap<K, V> {
             chunk.shrink_to_fit();
         }
         self.len -= 1;
+        assert_eq!(self.len == 0, self.chunks.is_empty(), "only an empty map has no chunks");
         Some(value)
     }
 

@@ -67,6 +67,7 @@ impl TumblingWindow {
         } else {
             on_drop(entry);
         }
+        assert!(self.entries.len() <= VALUES_MAX, "a window stores a bounded number of entries");
         u64::from(is_lost)
     }
 

@@ -176,11 +176,13 @@ fn combinations(slots: &[u32], count: usize) -> Result<Vec<Vec<u32>>, RuleErrorK
         });
         terms = longer.collect();
     }
+    assert_eq!(terms.len(), total, "as many terms are built as were checked against the limit");
     Ok(terms.into_iter().map(|term| term.into_iter().map(|index| slots[index]).collect()).collect())
 }
 
 fn compile_expression(condition: &RuleExpression, ordered: bool, slots: &[u32]) -> Result<Condition, RuleErrorKind> {
     let mut terms = to_terms(condition, false, slots)?;
+    assert!(terms.len() <= TERMS_MAX, "a condition with too many terms is refused");
     let all_terms = terms.clone();
     // A term that contains another term is redundant.
     terms.retain(|term| !all_terms.iter().any(|other| other != term && other.is_subset(term)));

@@ -300,6 +300,7 @@ impl Inbox {
         if !self.is_connected() {
             return;
         }
+        assert_eq!(self.phase, InboxPhase::Pulling, "a stream is open although the inbox is not pulling");
         match message {
             SourceMessage::Changes(changes) => {
                 for change in changes {
@@ -471,6 +472,8 @@ impl Inbox {
         let ready = self.queues.next_batch(&self.committed_versions, BATCH_CHANGES_MAX, BATCH_WEIGHT_MAX);
         self.check_clock_skew(now, &ready.changes, effects);
         if !ready.changes.is_empty() {
+            assert!(self.is_connected(), "proposing changes of a closed stream");
+            assert!(self.in_flight_sequences.is_empty(), "an earlier proposal is still in flight");
             self.last_batch += 1;
             self.in_flight_batch = Some(self.last_batch);
             self.in_flight_sequences = ready.last_sequences;

@@ -45,6 +45,9 @@ impl ChangeQueues {
     /// Appends a change that follows the end of its queue, or the committed position if the queue is empty.
     pub(super) fn push(&mut self, committed: AppliedPosition, change: Change) -> Result<(), PushError> {
         let key = (change.header.partition, change.header.origin);
+        if let Some(first) = self.queues.get(&key).and_then(VecDeque::front) {
+            assert_eq!(first.header.sequence - 1, committed.sequence, "a queue must continue the committed position");
+        }
         let last = self.queues.get(&key).and_then(VecDeque::back);
         let tail = last.map_or(committed, |last| AppliedPosition { sequence: last.header.sequence, chain: last.chain });
         if change.header.sequence <= tail.sequence {
@@ -86,6 +89,7 @@ impl ChangeQueues {
 
     /// Returns the changes that can follow `applied`, in causal order: each dependency is committed or earlier among them.
     pub(super) fn next_batch(&self, applied: &PartitionVersions, changes_max: usize, weight_max: u64) -> ReadyBatch {
+        assert_eq!(self.is_empty(), self.weight == 0, "the weight does not match the queued changes");
         let mut batch = ReadyBatch::default();
         // The last sequence taken from each queue, and the index of its next change. `applied` grows with the batch, so
         // that a change can depend on an earlier one in the same batch.
@@ -103,6 +107,7 @@ impl ChangeQueues {
                     if batch.changes.len() >= changes_max || weight >= weight_max {
                         break;
                     }
+                    assert_eq!(change.header.sequence - 1, vector.get(key.1), "a batch skips or repeats a change");
                     vector.raise(key.1, change.header.sequence);
                     last_sequences.insert(*key, change.header.sequence);
                     weight += change.weight();

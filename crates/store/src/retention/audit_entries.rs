@@ -69,6 +69,7 @@ fn first_unexpired_entry(node: &Node, state_store: &dyn StateStore, size: u64, n
         let time_ms = leaf.and_then(|leaf| AuditEvent::decode(&leaf).ok()).map_or(u64::MAX, |event| event.time_ms);
         if time_ms < cutoff_ms { low = middle + 1 } else { high = middle }
     }
+    assert!(low == first || low < size, "a truncation would take the newest audit entry");
     Ok(Some(low).filter(|low| low - first >= u64::from(TILE_WIDTH)))
 }
 

@@ -79,7 +79,8 @@ pub(super) async fn purge(
             // or if it is older than the `MissingChanges` period and the regions that lack it are away. The platform's
             // changes also stay for the `Events` period, and until the SIEM has read them.
             let mut last = past_feed.max(past_limit);
-            for (region, acknowledged) in replicated_sequences(node, &progress, partition, origin) {
+            let replicated = replicated_sequences(node, &progress, partition, origin);
+            for &(region, acknowledged) in &replicated {
                 let is_away =
                     acknowledged < past_limit && !lagging.is_catching_up(node, region, partition, period).await;
                 last = last.min(if is_away { past_limit } else { acknowledged });
@@ -87,6 +88,8 @@ pub(super) async fn purge(
             if partition == node.tenant_partition(TenantId::PLATFORM) {
                 last = last.min(consumers.last_unneeded_change(origin, last_expired(RetentionKind::Events)?)?);
             }
+            let is_everywhere = replicated.iter().all(|(_, acknowledged)| last <= *acknowledged);
+            assert!(is_everywhere || last <= past_limit, "a change that a region is missing is purged early");
             // Proposes nothing if the oldest stored change is later than that.
             if data.machine.changes_after(partition, origin, 0, 1)?.iter().any(|first| first.header.sequence <= last) {
                 purge_limits.push((partition, origin, last));

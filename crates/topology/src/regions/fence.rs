@@ -40,7 +40,9 @@ pub(super) fn plan(facts: ClusterFacts<'_>, region: RegionId) -> Result<ChangePl
     if survivors.is_empty() {
         return Err(format!("{name} is the last region that serves"));
     }
-    let mut plan = ChangePlan::new(format!("fence region {name}"), with_fence(facts, region, at_ms));
+    let next = with_fence(facts, region, at_ms);
+    assert!(next.cluster.regions.iter().any(|other| next.is_serving(other.id)), "a fence leaves no serving region");
+    let mut plan = ChangePlan::new(format!("fence region {name}"), next);
     plan.steps.push(format!("all other regions stop taking changes from {name}, and sending theirs"));
     plan.steps.push(format!("they pass its changes on to each other, and record the cut of {name}"));
     let (only_here, homed) = dependent_tenants(facts.control, region);

@@ -54,6 +54,7 @@ impl PersonSearch {
     }
 
     fn plan_pass(&mut self, node: &Node, tenant: &Tenant) {
+        assert!(self.pending.is_empty(), "a pass starts before the last one has ended");
         let control = node.control();
         let has_values = self.criteria.person.has_values;
         let regions = control.topology.cluster.regions.iter().map(|region| region.id);
@@ -126,6 +127,7 @@ impl PersonSearch {
     }
 
     async fn fetch_page(&mut self, node: &Node, region: RegionId, cursor: SearchCursor) {
+        assert!(!self.unreached.contains(&region), "a region that was given up is searched again");
         let nodes = node.candidate_nodes(region, node.tenant_group_id(self.criteria.tenant));
         if self.failures >= ATTEMPTS_PER_NODE * nodes.len() {
             self.result
