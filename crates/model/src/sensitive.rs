@@ -105,9 +105,16 @@ impl Masker {
             }
             Value::Array(values) => values.iter_mut().for_each(|value| is_masked |= self.mask_json(value)),
             Value::Object(members) => {
+                // Different keys can mask to the same text. Numbering them keeps all values.
+                let mut repeats = 1;
                 for (mut name, mut value) in std::mem::take(members) {
                     is_masked |= self.mask_text(&mut name) | self.mask_json(&mut value);
-                    members.insert(name, value);
+                    let mut unique_name = name.clone();
+                    while members.contains_key(&unique_name) {
+                        repeats += 1;
+                        unique_name = format!("{name} ({repeats})");
+                    }
+                    members.insert(unique_name, value);
                 }
             }
             Value::Null | Value::Bool(_) => {}
@@ -295,6 +302,13 @@ mod tests {
         let expected = json!({"n": "[masked card]", "list": ["[masked social security number]", 5],
             "[masked national insurance number]": null});
         assert_eq!(value, expected);
+    }
+
+    #[test]
+    fn masker_keeps_values_whose_keys_mask_to_same_text() {
+        let mut value = json!({"4111111111111111": 1, "5555555555554444": 2});
+        assert!(Masker::except([]).mask_json(&mut value));
+        assert_eq!(value, json!({"[masked card]": 1, "[masked card] (2)": 2}));
     }
 
     proptest! {
