@@ -95,12 +95,7 @@ impl BucketConfig {
     pub(crate) fn is_remote_without_tls(&self) -> bool {
         // An endpoint that is no URL cannot be used at all.
         let Ok(url) = self.endpoint.parse::<http::Uri>() else { return false };
-        let is_local = match url.host().unwrap_or_default().parse::<Host>() {
-            Ok(Host::Ip(address)) => address.to_canonical().is_loopback(),
-            Ok(Host::Name(name)) => name == "localhost",
-            Err(_) => false,
-        };
-        url.scheme_str() == Some("http") && !is_local
+        url.scheme_str() == Some("http") && !is_loopback(&url)
     }
 
     /// Reads the credentials and the CA certificate from their files.
@@ -157,7 +152,7 @@ impl BackupConfig {
         let device =
             |path: &Path| path.ancestors().find_map(|path| std::fs::metadata(path).ok()).map(|metadata| metadata.dev());
         let endpoint = self.bucket.as_ref().map_or("", |bucket| &bucket.endpoint);
-        let is_local = ["://localhost", "://127.", "://[::1]"].iter().any(|host| endpoint.contains(host));
+        let is_local = endpoint.parse().is_ok_and(|url| is_loopback(&url));
         let is_same_disk = Path::new(&self.to).is_dir() && device(Path::new(&self.to)) == device(data_folder);
         let concerns = [
             (is_same_disk, "backup.to is on the disk of the data, and would be lost with it"),
@@ -382,6 +377,14 @@ impl Destination {
     }
 }
 
+fn is_loopback(url: &http::Uri) -> bool {
+    match url.host().unwrap_or_default().parse::<Host>() {
+        Ok(Host::Ip(address)) => address.to_canonical().is_loopback(),
+        Ok(Host::Name(name)) => name == "localhost",
+        Err(_) => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -400,6 +403,7 @@ mod tests {
         assert_eq!(good.concerns, [""; 0]);
         for (extra_config, expected) in [
             (bucket("http://s3.example"), "no TLS"),
+            (bucket("http://localhost.example"), "no TLS"),
             (bucket("http://127.0.0.1:9"), "machine"),
             ("site = 'eu'".into(), "site"),
         ] {
