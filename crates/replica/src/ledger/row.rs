@@ -17,11 +17,28 @@ pub(super) fn tenant_prefix(tenant: TenantId) -> String {
     format!("{}/", tenant.get())
 }
 
-/// Returns the key of a tenant's record. People write the last parts, so it is cut to the limit.
+/// Returns the key of a tenant's record. People write the last parts, so a key beyond the limit ends with a
+/// hash instead.
 pub(super) fn record_key(tenant: TenantId, parts: &[&str]) -> String {
     let mut key = tenant_prefix(tenant) + &parts.join("/");
-    while key.len() > KEY_BYTES_MAX {
-        key.pop();
+    if key.len() > KEY_BYTES_MAX {
+        let hash = hex::encode(keyring::mac::sha256(key.as_bytes()));
+        key.truncate(key.floor_char_boundary(KEY_BYTES_MAX - hash.len()));
+        key += &hash;
     }
     key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_ledger_keys_stay_distinct_within_limit() {
+        let recipient = "é".repeat(KEY_BYTES_MAX);
+        let [billing, support] =
+            ["billing", "support"].map(|purpose| record_key(TenantId::new(7), &[&recipient, purpose]));
+        assert_ne!(billing, support);
+        assert!(billing.len() <= KEY_BYTES_MAX && billing.starts_with("7/é"));
+    }
 }
