@@ -364,7 +364,15 @@ async fn copy(remote: &Remote, client: &Client, from: &TableName, to: &TableName
     client.post(&format!("{}/copy", from.path()), &NewCopy { name: to.table.clone() }).await?;
     let client = client.with_retries();
     let path = format!("/v1/tenants/{}/tables", to.tenant);
-    while !client.read::<TableList>(&path).await?.tables.iter().any(|table| table.name == to.table) {
+    let mut was_copying = false;
+    loop {
+        let listing = client.read::<TableList>(&path).await?;
+        if listing.tables.iter().any(|table| table.name == to.table) {
+            break;
+        }
+        let is_copying = listing.copying.iter().any(|table| table.name == to.table);
+        anyhow::ensure!(is_copying || !was_copying, "the copy {to} was dropped or renamed meanwhile");
+        was_copying = is_copying;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     remote.print(&client.get(&to.path()).await?, |_: TableView| format!("{to} has all records of {from}."))
