@@ -171,7 +171,12 @@ fn parse_bounds(condition: &Mapping) -> Result<Vec<Bound>, KeyError> {
             "neq" => Comparison::NotEqual,
             "times_usual" => Comparison::TimesUsual,
             "field" | "percentile" | "expression" => continue,
-            _ => return Err(invalid_value(key, "one of gt, gte, lt, lte, eq, neq, field, percentile and expression")),
+            _ => {
+                return Err(invalid_value(
+                    key,
+                    "one of gt, gte, lt, lte, eq, neq, times_usual, field, percentile and expression",
+                ));
+            }
         };
         let value = value.as_f64().filter(|value| value.is_finite()).ok_or_else(|| invalid_value(key, "a number"))?;
         bounds.push(Bound { comparison, value });

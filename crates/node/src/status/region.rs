@@ -109,6 +109,7 @@ impl StatusChecker {
                     cluster_wide.add(Critical, "nodes", text, "read the node's log; holdfast cluster nodes")
                 }
                 Some("change") => cluster_wide.add(Critical, "changes", text, "holdfast cluster wait"),
+                Some("rules") => findings.add(Critical, "detection", text, next_step),
                 // Backups and the pipeline are reported in their own areas.
                 Some("backups" | "pipeline") => {}
                 _ => findings.add(Critical, "replication", text, next_step),
