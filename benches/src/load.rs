@@ -332,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn median_of_load_readings_is_computed_per_field() {
+    fn benchmark_median_is_computed_separately_for_each_metric() {
         let reading =
             |per_second, p50_ms| LoadReading { per_second, p50_ms, per_sync: Some(1.0), ..LoadReading::default() };
         let medians = median_reading(&[reading(1.0, 9.0), reading(5.0, 3.0), reading(3.0, 4.0)]);

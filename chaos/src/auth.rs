@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn next_totp_step_is_unused_and_within_accepted_window() {
+    fn totp_client_picks_unused_time_step_within_accepted_window() {
         assert_eq!(next_step(100, 0), Some(99));
         assert_eq!(next_step(100, 99), Some(100));
         assert_eq!(next_step(100, 100), Some(101));

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn check_running_reports_unexpected_process_exit() {
+    fn process_liveness_check_reports_unexpected_exit() {
         let (_folder, mut process) = sleeping_process();
         process.start(StartMode::Restart).unwrap();
         process.kill().unwrap();

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_drill_scenario_has_recovery_objective_in_shipped_bia() {
+    fn every_drill_scenario_has_recovery_target_in_impact_analysis() {
         let bia = crate::paths::load_bia().unwrap();
         for scenario in crate::scenario::built_in().unwrap() {
             find_objective(&bia, &scenario.asset, scenario.disruption).unwrap();

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn engine_comparison_reports_event_and_rule_of_each_disagreement() {
+    fn detection_engine_comparison_lists_each_disagreement() {
         let ours = [rule_ids(&["a"]), rule_ids(&["a", "b"]), rule_ids(&[])];
         assert_eq!(Agreement::compare(&ours, &ours).unwrap().disagreements, []);
         let theirs = [rule_ids(&["a"]), rule_ids(&["b", "c"]), rule_ids(&["a"])];
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn match_each_event_returns_matching_rule_ids() {
+    fn benchmark_matcher_returns_matching_rule_ids_per_event() {
         let rule = |id: &str, value: &str| {
             format!(
                 "title: {id}\nid: {id}\nlogsource: {{product: p}}\ndetection: {{s: {{f: {value}}}, condition: s}}\n"

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rule_reload_benchmark_counts_missing_and_duplicate_effects() {
+    fn rule_reload_benchmark_counts_missing_and_duplicate_alerts() {
         let to_counts = |names: &[&str]| {
             let mut counts = BTreeMap::new();
             names.iter().for_each(|name| *counts.entry((*name).to_owned()).or_default() += 1);

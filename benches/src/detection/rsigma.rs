@@ -129,7 +129,7 @@ done
 "#;
 
     #[test]
-    fn rsigma_driver_responds_until_it_is_killed() {
+    fn rsigma_subprocess_responses_are_parsed() {
         let folder = tempfile::tempdir().unwrap();
         // The shell takes the first path as its script, as the driver takes it as the rules.
         let script = folder.path().join("fake-driver");

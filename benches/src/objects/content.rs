@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn benchmark_object_check_rejects_wrong_offset_object_or_size() {
+    fn benchmark_detects_wrong_content_in_downloaded_object() {
         let object = TestObject { number: 1, size: PIECE_BYTES + 100 };
         let content: Vec<u8> = object.pieces().flatten().collect();
         assert_eq!(content.len() as u64, object.size);

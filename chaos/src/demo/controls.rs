@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn demo_recognises_only_final_summary_line_of_controls_status() {
+    fn demo_recognises_summary_line_of_compliance_status() {
         assert!(is_summary_line("134 measures: 134 satisfied, 0 failed (SAMPLE)"));
         assert!(!is_summary_line("fresh: 134 measures: 0 satisfied"));
     }

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn alert_verifier_detects_missing_differing_or_unstored_notifications() {
+    fn alert_verifier_detects_notifications_that_do_not_match_alerts() {
         assert_eq!(verify_alerts(&doors(5, 0), &[alert("1")], &BTreeMap::new()).len(), 1, "no notification");
         let mut received = valid_notifications();
         received.get_mut("alert/1").unwrap().deliveries = 9;

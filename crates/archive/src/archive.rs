@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn remote_commit_drops_covered_buffered_events() {
+    fn commit_by_another_node_removes_archived_events_from_buffer() {
         let writer = Archive::default();
         let ahead = Archive::default();
         let behind = Archive::default();

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn export_is_deterministic_and_split_by_tenant_and_hour() {
+    fn parquet_export_is_split_by_tenant_and_hour() {
         let mut rows = vec![
             row("acme", 2, NOW_MS + 1),
             row("bolt", 1, NOW_MS),

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tenants_and_platform_have_separate_search_job_slots() {
+    async fn search_job_limits_are_separate_for_tenants_and_operators() {
         let jobs = SearchJobs::default();
         let platform = TenantId::PLATFORM.get();
         let owners = [7, 7, 8, 9, 10, platform, platform, platform];
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn panicking_job_frees_slot() {
+    async fn panicking_search_job_does_not_block_later_jobs() {
         let jobs = SearchJobs::default();
         let job = jobs.start(1, job_info("ann", 7), || 0, |_| panic!("a defect")).unwrap();
         assert!(matches!(job.wait().await, Some(JobOutcome::Failed(_))));
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn job_results_are_evicted_by_age_tenant_and_size() {
+    async fn search_results_are_evicted_by_age_count_and_size() {
         let jobs = SearchJobs::default();
         let run = async |id: u128, owner_tenant: u64, now_ms: u64, size_bytes: usize| {
             let result = SearchResult { size_bytes, ..SearchResult::default() };

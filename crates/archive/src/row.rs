@@ -431,7 +431,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn audit_fast_path_builds_same_row_as_general_path() {
+    fn audit_entry_yields_same_archive_row_with_or_without_normalising() {
         let extra = r#","region":"eu","node":"eu-1","reason":"a \"b\"","tenant":"acme","user":"Ann","session":"s","address":"::1",
             "resource":"users/Jörg","fields":["a","b"],"request_id":"r","detail_digest":"d","count":3,"country":"CH""#;
         for action in ["login", "user.create", "role.grant", "record.view", "other"] {

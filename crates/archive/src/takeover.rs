@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn takeover_of_overlapping_local_archives_stores_each_event_once() {
+    fn merging_overlapping_node_archives_stores_each_event_once() {
         let (damaged, _folder) = local_archive("acme", &[&[0, 1], &[2, 3], &[4, 5_000]]);
         std::fs::write(&damaged.files()[1].path, b"damaged").unwrap();
         // This node has cut its files elsewhere, lacks an event, and did not know the tenant.

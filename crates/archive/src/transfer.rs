@@ -129,7 +129,7 @@ mod tests {
     use crate::row::tests::entry;
 
     #[test]
-    fn archive_import_is_atomic_and_export_skips_broken_files() {
+    fn incomplete_archive_import_commits_nothing() {
         let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let source = LocalArchive::open(from.path()).unwrap();
         for (sequence, tenant) in (0..).zip(["acme", "globex", "initech"]) {

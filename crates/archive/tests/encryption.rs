@@ -35,7 +35,7 @@ fn event_count(archive: &Archive) -> u64 {
 }
 
 #[test]
-fn unencrypted_files_are_readable_and_get_encrypted() {
+fn existing_plaintext_archive_files_can_be_encrypted() {
     let folder = tempfile::tempdir().unwrap();
     archive_with_events(folder.path(), 10);
     assert!(!plaintext_leaks(folder.path()).is_empty());
@@ -65,7 +65,7 @@ fn unencrypted_files_are_readable_and_get_encrypted() {
 }
 
 #[test]
-fn encryption_reports_and_skips_broken_file() {
+fn archive_encryption_skips_damaged_file() {
     let folder = tempfile::tempdir().unwrap();
     let path = archive_with_events(folder.path(), 10).files()[0].path.clone();
     let mut bytes = std::fs::read(&path).unwrap();
@@ -111,7 +111,7 @@ fn restored_file_of_erased_tenant_is_unreadable() {
 }
 
 #[test]
-fn omitted_audit_fields_are_rebuilt_on_read() {
+fn audit_fields_omitted_from_archive_are_rebuilt_on_read() {
     let [full, short] = [false, true].map(|use_fast_path| {
         let folder = tempfile::tempdir().unwrap();
         let archive = LocalArchive::open(folder.path()).unwrap();

@@ -167,7 +167,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
     // Invariant (detection): A hunt finds the alerts of live detection.
     #[test]
-    fn hunt_matches_live_detection(
+    fn retro_hunt_raises_same_alerts_as_live_detection(
         actions in proptest::collection::vec((0..40_u64, 0..3_u8, 0..2_u8, 0..3_u8, 0..20_u64), 1..120),
         flush_every in 1..40_usize,
         end_s in 0..2_000_u64,
@@ -195,7 +195,7 @@ proptest! {
 }
 
 #[test]
-fn hunt_limits_alerts_to_span_but_correlates_earlier_events() {
+fn retro_hunt_reports_only_alerts_in_requested_time_range() {
     let folder = tempfile::tempdir().unwrap();
     // Three failures, ten seconds apart, then an export.
     let actions = [(0, 1, 1, 0, 0), (10, 1, 1, 0, 0), (10, 1, 1, 0, 0), (10, 1, 1, 2, 0)];
@@ -211,7 +211,7 @@ fn hunt_limits_alerts_to_span_but_correlates_earlier_events() {
 }
 
 #[test]
-fn filtered_out_alerts_do_not_count_towards_hunt_limit() {
+fn filtered_out_alerts_do_not_count_towards_retro_hunt_limit() {
     let folder = tempfile::tempdir().unwrap();
     // More exports than a hunt keeps, then three failures.
     let mut actions = vec![(0, 1, 1, 2, 0); ALERTS_MAX + 1];
@@ -227,7 +227,7 @@ fn filtered_out_alerts_do_not_count_towards_hunt_limit() {
 }
 
 #[test]
-fn hunt_looks_back_by_rule_timespan() {
+fn retro_hunt_reads_earlier_events_within_correlation_window() {
     let folder = tempfile::tempdir().unwrap();
     // Three failures of a user, five hours apart.
     let actions = [(0, 1, 1, 0, 0), (18_000, 1, 1, 0, 0), (18_000, 1, 1, 0, 0)];
@@ -242,7 +242,7 @@ fn hunt_looks_back_by_rule_timespan() {
 }
 
 #[test]
-fn hunt_reads_only_permitted_audit_entries() {
+fn retro_hunt_reads_only_permitted_audit_entries() {
     let folder = tempfile::tempdir().unwrap();
     let archive = LocalArchive::open(folder.path()).unwrap();
     archive.append("audit/eu-0", 0, Some(audit_entry("acme", 0)), NOW_MS);
@@ -262,7 +262,7 @@ fn hunt_reads_only_permitted_audit_entries() {
 }
 
 #[test]
-fn hunt_fails_when_time_limit_is_exceeded() {
+fn retro_hunt_fails_when_time_limit_is_exceeded() {
     let folder = tempfile::tempdir().unwrap();
     let archive = build_archive(folder.path(), &raw_events(&[(0, 1, 1, 2, 0)]), 1);
     let short = SearchLimits { time: std::time::Duration::ZERO, ..SearchLimits::default() };
@@ -271,7 +271,7 @@ fn hunt_fails_when_time_limit_is_exceeded() {
 }
 
 #[test]
-fn forecast_counts_alerts_within_limits() {
+fn daily_alert_rate_is_estimated_from_archived_events() {
     let folder = tempfile::tempdir().unwrap();
     // An export an hour, for a day.
     let actions = vec![(3_600, 1, 1, 2, 0); 24];
@@ -287,7 +287,7 @@ fn forecast_counts_alerts_within_limits() {
 }
 
 #[test]
-fn forecast_knows_event_tenant_and_ignores_future_timestamps() {
+fn alert_rate_estimate_is_not_skewed_by_future_timestamps() {
     let folder = tempfile::tempdir().unwrap();
     let mut arrivals = raw_events(&vec![(3_600, 1, 1, 2, 0); 24]);
     // One more event, which claims to have happened in 2099.

@@ -97,7 +97,7 @@ fn reopened_archive_ignores_uncommitted_files() {
 }
 
 #[test]
-fn compacted_files_stay_replaced_after_crash() {
+fn crash_after_compaction_does_not_duplicate_events() {
     let root = tempfile::tempdir().unwrap();
     let folder = root.path().join("archive");
     let archive = archive_with_events(&folder, 30);

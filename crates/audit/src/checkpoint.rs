@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn opening_checkpoint_requires_key_of_same_log() {
+    fn checkpoint_verifies_only_with_key_of_its_own_log() {
         let note = Checkpoint::new(ORIGIN, 17, leaf_hash(b"x")).sign(&signer(ORIGIN, 1)).unwrap().to_string();
         let open_error = |key: &NoteSigner| Checkpoint::open(&note, &key.public_key()).unwrap_err();
         assert_eq!(open_error(&signer(ORIGIN, 2)), CheckpointError::Note(NoteError::NotSigned));

@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn merkle_proof_generation_fails_outside_the_tree() {
+    fn merkle_proof_generation_rejects_out_of_range_index() {
         let (_, stored) = build_tree(5);
         assert_eq!(prove_inclusion(5, 5, reader(&stored)), Err(ProofError::OutOfRange));
         assert_eq!(prove_consistency(6, 5, reader(&stored)), Err(ProofError::OutOfRange));

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn tile_listing_covers_audit_log_exactly() {
+    fn merkle_tile_listing_has_expected_paths_for_log_size() {
         let paths: Vec<_> = Tile::all(256 * 256 + 300).map(|tile| tile.to_string()).collect();
         assert_eq!(paths.len(), 258 + 258 + 2 + 1);
         assert_eq!(paths[257], "tile/entries/257.p/44");

@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn restore_time_between_unconfirmed_backups_is_rejected_after_rollback() {
+    fn restore_rejects_point_in_time_within_rolled_back_history() {
         let folder = tempfile::tempdir().unwrap();
         let catalog = catalog_with_backups(folder.path(), 2, &[1]);
         let append = |change: fn(Manifest) -> Manifest, number: u64| {

@@ -193,7 +193,7 @@ pub(crate) mod tests {
     // Invariant (backups): A handover opens the files of one restore and no others.
     #[test]
     #[allow(deprecated, reason = "backups use X25519 keys")]
-    fn key_handover_decrypts_only_files_opened_before_export() {
+    fn exported_file_keys_decrypt_only_selected_backup_files() {
         let zone = Identities::parse(IDENTITY).unwrap();
         let node = age::x25519::Identity::generate();
         let for_node = Recipients::parse(&[node.to_public().to_string()]).unwrap();

@@ -112,7 +112,7 @@ mod tests {
 
     // Invariant (backups): A wrong clock costs only the points in time that it has passed through or dated.
     #[test]
-    fn misdated_backups_block_only_ambiguous_restore_times() {
+    fn point_in_time_restore_rejects_times_made_ambiguous_by_clock_errors() {
         let ahead: &[&[u64]] = &[&[10, 20, 500, 510], &[30, 40, 50, 490, 505, 520, 530]];
         assert_eq!(last_backups_at(ahead, [15, 20, 30, 35, 45, 525]), [2, 2, 5, 6, 7, 11]);
         assert_eq!(last_backups_at(ahead, [25, 495, 502, 507, 515]), [0; 5]);

@@ -69,7 +69,7 @@ fn impact_analysis_parser_reports_violation_with_line_number() {
 }
 
 #[test]
-fn impact_analysis_parser_enforces_continuity_class_rules() {
+fn impact_analysis_with_inconsistent_recovery_targets_is_rejected() {
     let violation_after_edit =
         |from: &str, to: &str| Bia::parse(&CLUSTER_BIA.replacen(from, to, 1)).unwrap_err().violation;
     let class = |number| ContinuityClass::new(number).unwrap();
@@ -141,7 +141,7 @@ fn impact_analysis_lint_reports_all_violations_with_line_numbers() {
 }
 
 #[test]
-fn flow_between_nodes_must_stay_in_protected_zone() {
+fn impact_analysis_lint_rejects_node_traffic_outside_protected_network() {
     let actual = lint_errors(&[("from = \"protected\"", "from = \"management\"")]);
     assert_eq!(
         actual,
@@ -150,7 +150,7 @@ fn flow_between_nodes_must_stay_in_protected_zone() {
 }
 
 #[test]
-fn impact_analysis_diff_reports_missing_and_uncovered_resources() {
+fn comparing_impact_analysis_with_cluster_reports_mismatched_resources() {
     let listener = |service: &str, port: &str| {
         ("eu-1".to_owned(), Listener { service: service.into(), port: port.to_owned().try_into().unwrap() })
     };
@@ -182,7 +182,7 @@ fn impact_analysis_diff_reports_missing_and_uncovered_resources() {
 }
 
 #[test]
-fn generated_firewall_rules_allow_only_existing_flows() {
+fn generated_firewall_rules_allow_only_declared_network_flows() {
     let mut text = "name = 'a'\nenvironment = 'qa'\n[[regions]]\nid = 1\nname = 'eu'\n".to_owned();
     for (id, host) in [(1, "10.1.0.1"), (2, "[2001:db8::2]"), (3, "n3.example")] {
         text += &format!("[[regions.nodes]]\nid = {id}\nname = 'n{id}'\nlink = '{host}:{id}0'\n");

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn blob_placement_is_balanced_and_draining_preserves_node_order() {
+    fn draining_node_moves_only_its_own_share_of_blobs() {
         let before = topology_with_nodes(5);
         let drained = NodeId::new(2);
         let mut after = before.clone();

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn old_release_commands_still_accept_all_their_flags() {
+    fn commands_of_previous_release_still_accept_all_their_flags() {
         let is_known = |words: &str| {
             let kind = parse_words(words).err().map(|error| error.kind());
             !matches!(kind, Some(ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand))
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn old_command_spellings_never_prompt_and_are_documented() {
+    fn legacy_commands_never_prompt_for_input() {
         let page = std::fs::read_to_string("../../docs/reference/command-line.md").unwrap();
         for (old, _) in SPELLINGS {
             assert!(page.contains(&format!("`{}", old.trim_end_matches(" *"))), "{old}");

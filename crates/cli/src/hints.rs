@@ -79,7 +79,7 @@ mod tests {
     use crate::command::tests::{parse_words, parser};
 
     #[test]
-    fn command_hints_suggest_existing_commands_and_shadow_none() {
+    fn command_hints_suggest_only_existing_commands() {
         assert!(parse_words("whoami --json").is_ok());
         assert_eq!(parse_words("version").unwrap_err().kind(), ErrorKind::DisplayVersion);
         for (words, commands) in HINTS {

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn node_discovery_updates_pool_and_keeps_load_balancer_address() {
+    fn node_discovery_keeps_configured_load_balancer_address() {
         let nodes = NodePool::new(vec![vec!["https://balancer".into()]]);
         assert!(nodes.apply_list(0, &node_list(2, &[("eu", "a"), ("eu", "b"), ("us", "c")])));
         assert_eq!(try_order(&nodes), "0balancer 0a 0b 1c");

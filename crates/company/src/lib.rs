@@ -63,7 +63,7 @@ mod tests {
     const START_S: u64 = 20_000 * DAY_S;
 
     #[test]
-    fn generated_activity_depends_on_seed_not_on_span_boundaries() {
+    fn sample_activity_is_identical_when_generated_in_two_parts() {
         let cut_s = START_S + DAY_S + 40_000;
         let end_s = START_S + 3 * DAY_S;
         let full_span = COMPANY.activity(START_S..end_s);

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn appends_at_different_positions_are_not_merged() {
+    async fn non_contiguous_raft_append_requests_are_not_merged() {
         assert_eq!(
             collect_merged(vec![request(7, 0, 7), request(3, 2, 7)]).await,
             [(0, 0, Some(log_id(7))), (0, 2, Some(log_id(7)))]
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commit_awaited_by_follower_read_is_sent_immediately() {
+    async fn commit_index_is_sent_immediately_when_follower_read_waits() {
         let commits = CommitNotifier::default();
         let (sender, receiver) = mpsc::unbounded();
         let mut appends = Box::pin(merge_appends(receiver, commits.subscribe(NodeId::new(2))));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_appends_report_every_success_but_only_one_failure() {
+    fn coalesced_raft_append_returns_result_for_each_original_request() {
         let success: Result<StreamAppendResult<TypeConfig>, &str> = Ok(Ok(Some(log_id(10))));
         assert_eq!(expand_results(1, Some(log_id(7)), success).len(), 2);
         assert_eq!(expand_results(1, Some(log_id(7)), Err("lost")), [Err("lost")]);

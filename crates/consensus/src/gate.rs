@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leader_without_quorum_alternates_between_silence_and_sending() {
+    fn leader_without_quorum_pauses_sending_to_allow_election() {
         let lease = Duration::from_millis(500);
         let check =
             |ms, expected| assert_eq!(should_be_silent(Duration::from_millis(ms), lease), expected, "after {ms} ms");

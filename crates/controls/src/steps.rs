@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn next_steps_are_ordered_by_dependency_then_measures_unblocked() {
+    fn suggested_compliance_steps_are_ordered_by_dependency_and_impact() {
         let measure = |(id, name): (usize, &str)| {
             let check = json!({"name": name, "kind": "observation", "holds": "", "state": "missing", "detail": "",
                 "next": "Mend it.", "sample": false});

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn native_cloud_fields_yield_entities_only_in_unparsed_events() {
+    fn cloudtrail_placeholder_values_are_not_extracted_as_entities() {
         let count_entities = |extra_fields: &str| {
             let line = format!(
                 r#"{{{extra_fields}"eventSource":"s3.amazonaws.com","eventName":"GetObject","sourceIPAddress":"AWS Internal",
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn entity_normalisation_unifies_spellings_and_drops_placeholders() {
+    fn entity_names_are_normalised_to_canonical_form() {
         assert_normalises(EntityKind::Address, "::ffff:10.0.0.1", Some("10.0.0.1"));
         assert_normalises(EntityKind::Address, "10.0.0.1:22", Some("10.0.0.1"));
         assert_normalises(EntityKind::Address, "[2001:DB8::1]:443", Some("2001:db8::1"));

@@ -228,7 +228,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn serialised_entity_counts_are_size_bounded_and_round_trip(names in proptest::collection::vec("[a-z\"\\\\]{1,300}", 0..600)) {
+        fn serialised_entity_counts_have_bounded_size(names in proptest::collection::vec("[a-z\"\\\\]{1,300}", 0..600)) {
             let mut counts = EntityCounts::default();
             names.iter().for_each(|name| counts.add(&user(name), 1));
             let json = serde_json::to_string(&counts).unwrap();

@@ -172,7 +172,7 @@ mod tests {
     use crate::testing::store_key;
 
     #[test]
-    fn file_header_unwraps_only_with_same_store_key_and_layout() {
+    fn file_key_is_unwrapped_only_with_correct_key_and_intact_header() {
         let store = store_key(1);
         let (secret, header) = store.generate_file_key(FileLayout::Stream);
         assert_eq!(store.unwrap_file_key(FileLayout::Stream, &header).unwrap(), Some(secret.clone()));

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn key_rotation_rewraps_existing_files_and_invalidates_deleted_files() {
+    fn key_rotation_makes_only_deleted_files_undecryptable() {
         let node = TestNode::new();
         let key = node.open_key();
         let (secret, existing) = key.generate_file_key(FileLayout::Stream);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn store_key_rotation_invalidates_deleted_tenant_key() {
+    fn deleted_tenant_key_cannot_be_recovered_after_store_key_rotation() {
         let node = TestNode::new();
         let cipher = FileCipher::encrypted(node.open_key());
         let for_tenant = |tenant: &str| cipher.for_tenant(&node.path(tenant));

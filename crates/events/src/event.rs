@@ -284,7 +284,7 @@ mod tests {
     use model::codec::encode;
 
     #[test]
-    fn encoding_of_operations_and_pull_messages_is_stable() {
+    fn encoding_of_event_source_kinds_is_stable() {
         let sources = (Source::Audit, Source::Syslog, Source::Ndjson, Source::Otlp, Source::Badge, Source::Parsed);
         assert_eq!(encode(&(sources, Source::MatchRecord, Source::SyslogFrom)), [1, 0, 1, 2, 3, 4, 5, 6, 7]);
     }

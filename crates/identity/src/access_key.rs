@@ -181,7 +181,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn longest_claims_fit_in_access_key_id() {
+    fn access_key_id_round_trips_with_largest_session_claims() {
         let session = SessionId::new([255; 16]);
         let user = UserId::new(u64::MAX);
         let far_future_ms = 1 << 48;
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn access_key_id_encrypts_address_differently_per_session() {
+    fn client_ip_in_access_key_id_is_encrypted_differently_per_session() {
         let key = crate::SessionKey { id: KeyId::FIRST, secret: keyring::Secret::from_bytes([1; 32]) };
         let keys = SessionKeys::new([&key]).unwrap();
         for address in ["10.1.0.1", "2001:db8::1"].map(|text| text.parse::<IpAddr>().unwrap()) {

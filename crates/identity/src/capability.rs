@@ -139,7 +139,7 @@ mod tests {
     use model::UserId;
 
     #[test]
-    fn capability_evaluates_policies_lazily() {
+    fn permission_cache_evaluates_policies_lazily() {
         let tenant = TenantId::new(5);
         let roles = [Role::Agent, Role::Auditor];
         let principal = Principal {

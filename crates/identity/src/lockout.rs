@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn unlock_clears_only_failed_logins_it_has_seen() {
+    fn failed_logins_concurrent_with_unlock_still_count() {
         let known = failures_at(&[(EU, 10_000), (EU, 10_001), (EU, 10_002)]);
         let cleared = FailureCount { cleared: known.0[&EU].reset().cleared, ..known.0[&EU] };
         let check = |count: FailureCount| LoginFailures::from_iter([(EU, count)]).check(10_003, &POLICY);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn fast_clock_does_not_prolong_lockout() {
+    fn failed_logins_with_future_timestamps_do_not_prolong_lockout() {
         let hour_ms = 3_600_000;
         let failures = failures_at(&[(EU, hour_ms), (EU, hour_ms), (EU, hour_ms), (EU, 10_000)]);
         assert_eq!(failures.check(10_000, &POLICY), Ok(()));
@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lockout_starts_only_at_threshold_and_expires(
+        fn lockout_never_starts_below_failed_login_threshold(
             events in proptest::collection::vec((0u16..3, 0u64..400), 0..40),
         ) {
             let mut failures = LoginFailures::default();

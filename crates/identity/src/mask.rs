@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn unrestricted_mask_copies_nothing_and_stays_unrestricted_in_unions() {
+    fn union_of_field_masks_allows_fields_of_either_mask() {
         let only = |id| FieldMask::only([FieldId::new(id)].into());
         assert!(matches!(FieldMask::all().apply_to_record(&Record::default()), Cow::Borrowed(_)));
         assert!(FieldMask::all().union(only(1)).allows_all() && only(1).union(FieldMask::all()).allows_all());

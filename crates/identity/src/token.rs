@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn announced_key_verifies_sessions_but_retired_key_only_consistency_tokens() {
+    fn retired_key_verifies_consistency_tokens_but_not_session_tokens() {
         let [old, new] = [1, 2].map(|id| SessionKey { id: KeyId::new(id), secret: Secret::from_bytes([id as u8; 32]) });
         let before_rotation = SessionKeys::new([&old]).unwrap().with_announced_and_retired(Some(&new), &[]);
         let after_rotation = SessionKeys::new([&new]).unwrap().with_announced_and_retired(None, &[old]);

@@ -175,7 +175,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decayed_value_never_increases_with_age(value in 0..u64::MAX, age_ms in 0..1u64 << 40, more_ms in 0..1u64 << 30, half_life_ms in 1..1u64 << 36) {
+        fn exponential_decay_never_increases_with_age(value in 0..u64::MAX, age_ms in 0..1u64 << 40, more_ms in 0..1u64 << 30, half_life_ms in 1..1u64 << 36) {
             prop_assert!(decay(value, age_ms + more_ms, half_life_ms) <= decay(value, age_ms, half_life_ms));
             prop_assert_eq!(decay(value, 0, half_life_ms), value);
         }

@@ -165,13 +165,13 @@ mod tests {
         }
 
         #[test]
-        fn seal_key_refuses_to_decrypt_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn decrypting_arbitrary_bytes_fails(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             prop_assert_eq!(key().open(&bytes, b""), Err(DecryptError));
         }
     }
 
     #[test]
-    fn seal_key_rejects_bit_flips_and_truncation() {
+    fn decryption_rejects_bit_flips_and_truncation() {
         let sealed = key().seal(&CountingEntropy, b"cursor at 17", b"tenant 3");
         for bit in 0..sealed.len() * 8 {
             let mut damaged = sealed.clone();

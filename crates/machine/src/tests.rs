@@ -278,7 +278,7 @@ fn last_change_index_advances_on_writes_and_resets_on_reload() {
 }
 
 #[test]
-fn transaction_writes_record_change_and_audit_entry() {
+fn transaction_updates_record_change_log_and_audit_log() {
     let mut fixture = Fixture::new(1);
     assert!(matches!(fixture.execute(put("a", "one")), Outcome::Written(_)));
     assert!(matches!(fixture.execute(put("a", "two")), Outcome::Written(_)));
@@ -361,7 +361,7 @@ fn idempotent_retry_returns_stored_result() {
 }
 
 #[test]
-fn put_clears_only_visible_omitted_fields() {
+fn put_clears_omitted_fields_unless_hidden_from_caller() {
     let mut fixture = Fixture::new(1);
     let both =
         OperationChange::Put(vec![(NAME, MergeRule::Lww, text("n")), (COUNT, MergeRule::Counter, Value::Int(3))]);
@@ -483,7 +483,7 @@ fn replication_rejects_locally_made_changes_and_sequence_gaps() {
 }
 
 #[test]
-fn data_machine_state_survives_reload() {
+fn data_group_state_machine_survives_reload() {
     let mut fixture = Fixture::new(1);
     fixture.execute(put("a", "one"));
     let vectors = fixture.machine.vectors();

@@ -268,7 +268,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(24))]
 
         #[test]
-        fn state_view_shows_pending_writes_over_stored_rows(
+        fn state_view_overlays_pending_writes_on_stored_rows(
             stored in proptest::collection::btree_map(0..40_u8, 0..3_usize, 0..30),
             pending in proptest::collection::btree_map(0..40_u8, proptest::option::of(0..3_usize), 0..30),
             (from, to) in (0..40_u8, 0..40_u8),

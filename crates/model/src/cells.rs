@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn row_collector_gives_same_cells_for_stored_and_decoded_records() {
+    fn columns_read_from_stored_bytes_match_decoded_record() {
         let stamp = Stamp { sequence: 300, ..Stamp::default() };
         let price = Decimal::from(-12);
         let pairs = [
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn row_collector_reads_fields_with_different_stamps() {
+    fn column_reader_skips_fields_with_different_encoded_lengths() {
         let state =
             |sequence| FieldState::Register { value: Value::Int(1), stamp: Stamp { sequence, ..Stamp::default() } };
         let record =
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn row_collector_skips_hidden_and_deleted_records() {
+    fn reading_columns_skips_hidden_and_deleted_records() {
         let state = FieldState::Register { value: Value::Int(1), stamp: Stamp::default() };
         let record = Record { fields: [(id(2), state)].into(), tombstone: None };
         let mut rows = RowCollector::new(vec![None], Some([id(1)].into()));
@@ -207,7 +207,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn row_collector_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(0..12_u8, 0..40)) {
+        fn reading_columns_from_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(0..12_u8, 0..40)) {
             let stored = [&[VERSION][..], &bytes].concat();
             let _ = RowCollector::new(vec![Some(id(1)), None], None).push_stored("k", &stored);
         }

@@ -178,7 +178,7 @@ mod tests {
     use crate::codec::{decode, encode};
 
     #[test]
-    fn only_plain_column_encodes_as_field_id() {
+    fn column_encodes_as_field_id_unless_it_has_sort_options() {
         for field in [0, 1, 127, 128, 16_384, u16::MAX].map(FieldId::new) {
             for (form, descending) in ColumnForm::ALL.into_iter().flat_map(|form| [(form, false), (form, true)]) {
                 let column = Column { field, form, descending };

@@ -115,7 +115,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn counter_balance_ignores_increments_removed_before_arrival() {
+    fn counter_ignores_late_increments_already_covered_by_deletion() {
         let balance = |total, sequence| {
             CounterAccount::Own(Origin::default())
                 .balance(RunningTotal { total, sequence }, RunningTotal { total: 30, sequence: 6 })
@@ -125,7 +125,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn counter_account_encoding_round_trips_and_matches_legacy_origin(region: u16, incarnation: u16, to: u16) {
+        fn counter_encoding_is_backward_compatible(region: u16, incarnation: u16, to: u16) {
             let origin = Origin::new(RegionId::new(region), incarnation);
             prop_assert_eq!(encode(&CounterAccount::Own(origin)), encode(&origin));
             for account in [CounterAccount::Own(origin), CounterAccount::Handed(origin, RegionId::new(to)), CounterAccount::Base] {

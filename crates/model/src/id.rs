@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn tenant_partition_matches_hash_with_and_without_cache() {
+    fn cached_tenant_partition_equals_computed_partition() {
         for (id, partitions) in [0, 1, 4_095, 4_096, u64::MAX].into_iter().flat_map(|id| [(id, 64), (id, 1_000)]) {
             let hash = u64::from_be_bytes(*blake3::hash(&id.to_be_bytes()).as_bytes().first_chunk().unwrap());
             assert_eq!(u64::from(TenantId::new(id).partition(partitions).get()), hash % u64::from(partitions));

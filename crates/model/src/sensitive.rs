@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn masker_leaves_allowed_categories_unchanged() {
+    fn masking_leaves_allowed_kinds_of_sensitive_data_unchanged() {
         let text = "4111111111111111 and 219-09-9999";
         assert_eq!(mask(&[PAYMENT], text), "4111111111111111 and [masked social security number]");
         assert_eq!(mask(&[GOVERNMENT_ID], text), "[masked card] and 219-09-9999");
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn masker_keeps_values_whose_keys_mask_to_same_text() {
+    fn masking_keeps_both_json_entries_when_masked_keys_collide() {
         let mut value = json!({"4111111111111111": 1, "5555555555554444": 2});
         assert!(Masker::except([]).mask_json(&mut value));
         assert_eq!(value, json!({"[masked card]": 1, "[masked card] (2)": 2}));

@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn to_text_json_writes_integers_and_times_as_strings() {
+    fn text_json_format_encodes_integers_and_timestamps_as_strings() {
         let time = Value::Time(1_797_555_600_000);
         assert_eq!(
             (time.to_json(), time.to_text_json()),
@@ -474,7 +474,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn check_float_accepts_large_float_printed_as_integer(float in 1e15..1e17_f64, scale in 0..200) {
+        fn float_validation_accepts_large_floats_in_integer_notation(float in 1e15..1e17_f64, scale in 0..200) {
             let float = float.trunc() * 2_f64.powi(scale);
             prop_assert_eq!(check_float(&float.to_string()).and(check_float(&format!("{float:.0}"))), Ok(()));
         }

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn gated_sink_delivers_only_while_gate_is_open() {
+    async fn sink_delivers_only_while_strict_mode_gate_is_open() {
         let gate = Gate::new(ExposureGateState::Undecided);
         let sink = gate.wrap_sink(Arc::new(AcceptingSink));
         assert_eq!(sink.deliver(&[]).now_or_never(), None);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn gated_source_closes_and_reopens_with_gate() {
+    async fn source_listens_only_while_strict_mode_gate_is_open() {
         let config_at = |address: &str| -> SourceConfig {
             toml::from_str(&format!("type = 'syslog'\nmode = 'tcp'\naddress = '{address}'")).unwrap()
         };

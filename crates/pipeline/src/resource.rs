@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn same_port_conflicts_on_overlapping_addresses() {
+    fn listeners_conflict_if_port_is_same_and_addresses_overlap() {
         let tcp = |text: &str| Resource::Tcp(text.parse().unwrap());
         assert!(tcp("0.0.0.0:514").conflicts_with(&tcp("127.0.0.1:514")));
         assert!(!tcp("127.0.0.2:514").conflicts_with(&tcp("127.0.0.1:514")));

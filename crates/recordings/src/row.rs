@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn largest_version_row_fits_one_transaction_and_can_be_replaced() {
+    fn metadata_of_largest_recording_fits_in_one_transaction() {
         let parts = (1..=10_000).map(|number| PartRef { id: Id([9; 16]), number, size: 5 << 30 }).collect();
         let Row::Version(version) = marker(&"x".repeat(1_024), 1) else { unreachable!() };
         let metadata = Metadata::default();

@@ -206,7 +206,7 @@ fn documented_routes() -> BTreeSet<String> {
 }
 
 #[test]
-fn workload_covers_or_exempts_every_api_route() {
+fn every_api_route_is_in_reference_workload_or_explicitly_exempt() {
     let used = Route::ALL.iter().map(|route| route.operation()).map(|(method, path)| format!("{method} {path}"));
     let excepted = EXCEPTIONS.iter().flat_map(|(_, routes)| routes.iter().map(|route| (*route).to_owned()));
     let mut listed: Vec<String> = used.chain(excepted).collect();
@@ -221,7 +221,7 @@ fn workload_covers_or_exempts_every_api_route() {
 }
 
 #[test]
-fn workload_exempts_no_route_to_tenant_data() {
+fn reference_model_workload_covers_all_tenant_data_routes() {
     let mut excepted = EXCEPTIONS.iter().flat_map(|(_, routes)| routes.iter());
     assert_eq!(excepted.find(|route| route.contains("/tenants/{tenant}/") && !route.ends_with("/strict")), None);
 }

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn write_delay_rejects_writers_beyond_its_capacity() {
+    async fn write_throttle_rejects_writers_beyond_its_capacity() {
         for (writers, size_bytes, accepted) in [(20, 100, 20), (5_000, 100, 32), (5_000, 1 << 20, 2)] {
             let delay = WriteDelay::default();
             let writes = (0..writers).map(|_| delay.wait(Duration::from_millis(800), size_bytes));

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn field_finder_reads_values_of_any_json_type() {
+    fn event_field_lookup_reads_values_of_any_json_type() {
         let fields = r#"{"a.b":"x","list":["One",2],"n":5,"u":null,"wanted":"\"n\":"}"#;
         assert_eq!(FieldFinder::new("n").find_text(fields).as_deref(), Some("5"));
         assert_eq!(FieldFinder::new("u").find_text(fields), None);

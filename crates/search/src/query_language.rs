@@ -464,7 +464,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn query_for_entity_covers_all_fields_of_its_kind() {
+    fn search_shorthand_expands_to_related_event_fields() {
         for (query, field) in [
             ("+5352345670", "call.caller"),
             ("number:+535", "call.destination"),
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn query_widening_adds_wildcards_only_to_exact_text_terms() {
+    fn exact_search_terms_can_be_rewritten_as_substring_matches() {
         let cases = [
             ("message:\"Failed password\"", Some("message:\"*Failed password*\"")),
             ("(user:ann or x.y!=b) \"a b\"", Some("( user:*ann* or x.y!=b ) \"a b\"")),

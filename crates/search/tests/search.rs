@@ -45,7 +45,7 @@ fn run_sql(archive: &Archive, tenant: &str, query: &str) -> Result<archive::quer
 }
 
 #[test]
-fn search_finds_hex_encoded_arguments_and_actor_or_target_user() {
+fn search_matches_normalised_fields_of_auditd_and_windows_events() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 0);
     let lines = [
@@ -157,7 +157,7 @@ fn event_sql_supports_aggregates_subqueries_and_comparisons() {
 
 // Invariant (tenants): No search text gives access to another tenant's events.
 #[test]
-fn event_sql_cannot_read_other_tenants() {
+fn sql_event_search_cannot_read_events_of_other_tenants() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 50);
     for sequence in 50..60 {
@@ -234,7 +234,7 @@ fn event_sql_cannot_read_other_tenants() {
 }
 
 #[test]
-fn search_returns_audit_entries_only_within_audit_scope() {
+fn search_returns_only_audit_entries_that_caller_may_read() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 10);
     archive.append("audit/eu-0", 0, Some(audit_entry("acme", 0)), NOW_MS);
@@ -268,7 +268,7 @@ fn search_returns_audit_entries_only_within_audit_scope() {
 }
 
 #[test]
-fn limited_audit_scope_hides_entries_about_records() {
+fn search_omits_record_access_events_unless_user_may_audit_records() {
     let folder = tempfile::tempdir().unwrap();
     let archive = archive_with_events(folder.path(), 10);
     archive.append("audit/eu-0", 0, Some(audit_entry_for("acme", 0, "login.failed", "credentials")), NOW_MS);

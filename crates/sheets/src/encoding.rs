@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn utf8_file_rejects_other_explicit_encoding() {
+    fn encoding_option_is_rejected_if_file_is_actually_utf8() {
         let encoding: FileEncoding = "windows-1250".parse().unwrap();
         assert!(encoding.validate("Dvořák".as_bytes()).unwrap_err().to_string().contains("leave out --encoding"));
         for file in [encode_as("Dvořák", "windows-1250"), b"Ann".to_vec(), "\u{feff}Dvořák".as_bytes().to_vec()] {
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn encoding_detection_splits_long_utf8_line_between_characters() {
+    fn long_utf8_line_is_decoded_without_splitting_characters() {
         let text = "€".repeat(50_000);
         assert!(decode_bytes(text.as_bytes(), None).unwrap() == text);
     }

@@ -136,7 +136,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn framing_finds_end_of_any_written_csv_record(fields in proptest::collection::vec("[a\",\n\r]{0,6}", 1..5)) {
+        fn record_splitter_finds_end_of_any_csv_record(fields in proptest::collection::vec("[a\",\n\r]{0,6}", 1..5)) {
             let mut writer = csv::Writer::from_writer(Vec::new());
             writer.write_record(&fields).unwrap();
             let mut bytes = writer.into_inner().unwrap();
@@ -145,7 +145,7 @@ mod tests {
             prop_assert_eq!(CSV.record_end(&bytes), Some(length));
         }
         #[test]
-        fn framed_records_always_end_at_line_break(bytes: Vec<u8>) {
+        fn record_splitter_splits_only_at_line_breaks(bytes: Vec<u8>) {
             for framing in [Framing::Lines, Framing::Json, CSV] {
                 prop_assert!(framing.record_end(&bytes).is_none_or(|end| b"\r\n".contains(&bytes[end - 1])));
             }

@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn json_import_reads_single_line_multiline_and_listed_objects() {
+    fn json_import_accepts_object_sequences_and_arrays() {
         let read = |text: &'static str| match ImportFile::open(text.as_bytes(), "id").unwrap() {
             ImportFile::Json(objects) => objects.collect::<Result<Vec<_>, _>>().unwrap(),
             ImportFile::Csv(_) => panic!("expected JSON, found CSV"),

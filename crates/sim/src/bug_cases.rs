@@ -282,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn planted_bug_names_are_unique() {
+    fn injected_bug_names_are_unique() {
         for case in BUG_CASES {
             assert_eq!(BugCase::by_name(case.name).map(|matching| matching.bug), Ok(case.bug));
         }

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn generated_door_events_fit_timespan_and_include_late_ones() {
+    fn generated_correlation_scenarios_include_late_and_duplicate_events() {
         let mut random = Random::new(1, 2);
         let mut late_count = 0;
         let mut duplicate_count = 0;

@@ -19,7 +19,7 @@ fn simulations_with_different_seeds_produce_different_traces() {
 }
 
 #[test]
-fn simulator_detects_planted_loss_of_audit_leaf() {
+fn simulator_detects_injected_loss_of_audit_entry() {
     let report = run(RunOptions {
         seed: 1,
         workload: WorkloadKind::Logs,

@@ -78,7 +78,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn multi_get_returns_prefix_within_byte_limit(
+        fn multi_get_stops_reading_at_byte_limit(
             sizes in prop::collection::vec(0..40_u8, 0..60), bytes_max in 1..800_usize, threads in 0..=THREADS_MAX,
         ) {
             let keys: Vec<Vec<u8>> = (0..).zip(sizes).map(|(index, size)| vec![index, size]).collect();

@@ -47,14 +47,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unbalanced_regex_is_rejected_but_stays_anchored_if_already_stored() {
+    fn stored_regex_with_unbalanced_parentheses_must_match_whole_text() {
         assert!(compile("a)|(b").unwrap_err().contains("unopened group"));
         let matches = |text| PatternCache::default().matches("a)|(b", text).unwrap();
         assert_eq!(["a", "b", "ax", "xb"].map(matches), [true, true, false, false]);
     }
 
     #[test]
-    fn field_pattern_must_match_whole_text_and_is_cached() {
+    fn field_pattern_must_match_whole_text() {
         let patterns = PatternCache::default();
         for _ in 0..2 {
             assert_eq!(patterns.matches("[a-z]+|x1", "abc"), Ok(true));

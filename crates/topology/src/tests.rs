@@ -154,7 +154,7 @@ fn rebalance_spreads_voters_over_racks() {
 }
 
 #[test]
-fn node_removal_is_refused_if_copies_quorum_or_space_lack() {
+fn unsafe_node_removal_is_refused() {
     assert!(ClusterFixture::with_nodes(1).plan_error(&removal(1, false, true)).contains("the last copy"));
     let mut fixture = ClusterFixture::with_nodes(3);
     assert!(fixture.plan_error(&removal(3, false, false)).contains("2 copies instead of 3"));
@@ -167,7 +167,7 @@ fn node_removal_is_refused_if_copies_quorum_or_space_lack() {
 }
 
 #[test]
-fn drained_node_keeps_only_irreplaceable_votes() {
+fn drained_node_stays_voter_only_if_no_node_can_replace_it() {
     for (nodes, keeps) in [(3, true), (4, false)] {
         let mut fixture = ClusterFixture::with_nodes(nodes);
         fixture.apply(&ChangeKind::Drain(NodeId::new(1)));
@@ -187,7 +187,7 @@ fn removed_node_name_and_id_are_not_reused() {
 }
 
 #[test]
-fn rebalance_empties_home_group_only_with_two_other_groups() {
+fn rebalance_empties_home_group_if_region_has_three_data_groups() {
     for (groups, is_emptied) in [(1, false), (2, false), (3, true)] {
         let mut fixture = ClusterFixture::with_groups(groups, 6);
         fixture.apply(&ChangeKind::Rebalance);
@@ -256,7 +256,7 @@ fn rebalance_lowers_load_per_node_as_nodes_are_added() {
 }
 
 #[test]
-fn rebalance_moves_replicas_off_full_disk_for_good() {
+fn rebalance_moves_replicas_off_full_disk_and_keeps_them_off() {
     let mut fixture = ClusterFixture::with_groups(6, 5);
     fixture.apply(&ChangeKind::Rebalance);
     let size = fixture.held_bytes(1) / 9 * 10;
@@ -272,7 +272,7 @@ fn rebalance_moves_replicas_off_full_disk_for_good() {
 }
 
 #[test]
-fn recordings_leave_full_disk_and_return_when_it_grows() {
+fn rebalance_adapts_recording_placement_to_free_disk_space() {
     let mut fixture = ClusterFixture { slot_bytes: 100_000_000, ..ClusterFixture::with_nodes(4) };
     fixture.apply(&ChangeKind::Rebalance);
     let slots = fixture.slot_count(1);
@@ -313,7 +313,7 @@ fn recordings_stay_on_full_disk_if_others_lack_room() {
 }
 
 #[test]
-fn node_is_dead_only_if_it_alone_is_unreachable() {
+fn node_is_declared_dead_only_if_majority_cannot_reach_it() {
     let confirm = |nodes, reached: &[bool]| {
         outages::confirm_dead(&ClusterFixture::with_nodes(nodes).topology, NodeId::new(1), reached)
     };
@@ -323,7 +323,7 @@ fn node_is_dead_only_if_it_alone_is_unreachable() {
 }
 
 #[test]
-fn automatic_drain_during_another_change_is_recorded_in_history() {
+fn evacuating_failed_node_is_recorded_without_ending_running_change() {
     let mut fixture = ClusterFixture::with_nodes(6);
     let change = ChangeKind::Drain(NodeId::new(5));
     let plan = fixture.plan(&change).unwrap();
@@ -337,7 +337,7 @@ fn automatic_drain_during_another_change_is_recorded_in_history() {
 }
 
 #[test]
-fn healing_drains_dead_node_and_records_repeated_outages() {
+fn dead_node_is_drained_automatically_if_others_have_capacity() {
     let node = NodeId::new(1);
     let dead = |nodes| ClusterFixture { down: [node].into(), ..ClusterFixture::with_nodes(nodes) };
     let heal = |fixture: &ClusterFixture| {

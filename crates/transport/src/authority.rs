@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn cross_certificate_is_trusted_only_by_clients() {
+    fn cross_signed_chain_verifies_against_both_authorities() {
         use crate::certificate::{is_issued_by, is_trusted_by};
         let offline = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
         let online = CertificateAuthority::create_online("mesh", NOW_MS, &CountingEntropy).expect("creates");
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lived_reissue_rejects_node_certificate() {
+    fn node_certificate_cannot_be_reissued_with_long_validity() {
         let authority = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
         let api = Host::Name("a".into());
         let link = authority.issue_node(&eu_1(), NOW_MS, &CountingEntropy).expect("issues").certificate_pem;

@@ -23,7 +23,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn malformed_pem_has_no_expiry(text in "(-----BEGIN CERTIFICATE-----\n)?[A-Za-z0-9+/=\n]{0,80}(\n-----END CERTIFICATE-----)?") {
+        fn expiry_parser_returns_none_for_malformed_pem(text in "(-----BEGIN CERTIFICATE-----\n)?[A-Za-z0-9+/=\n]{0,80}(\n-----END CERTIFICATE-----)?") {
             prop_assert_eq!(earliest_expiry_ms(text.as_bytes()), None);
         }
     }

@@ -292,7 +292,7 @@ mod tests {
         }
 
         #[test]
-        fn call_response_decoder_handles_input_split_at_any_point(body in proptest::collection::vec(any::<u8>(), 0..300), chunk in 1_usize..100) {
+        fn rpc_response_decoder_handles_input_split_at_any_point(body in proptest::collection::vec(any::<u8>(), 0..300), chunk in 1_usize..100) {
             let body = Bytes::from(body);
             let wire = [&[0], encode_length(&body).as_slice(), &body].concat();
             let mut decoder = Decoder::default();

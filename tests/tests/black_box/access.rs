@@ -24,7 +24,7 @@ cto = [{ holder = "acme-carl" }]
 "#;
 
 #[tokio::test]
-async fn access_request_needs_three_approvers_and_is_revocable() {
+async fn access_request_is_granted_only_after_three_approvals() {
     let cluster = TestCluster::start("eu", "1").await;
     let anonymous = cluster.client("eu-1");
     let admin = people::login_first_admin(&cluster, &anonymous).await;

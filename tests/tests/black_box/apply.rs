@@ -68,7 +68,7 @@ fn assert_nothing_to_change(cluster: &TestCluster, admin: &Client, file: &str) {
 }
 
 #[tokio::test]
-async fn apply_command_on_safe_cluster_requires_second_approver() {
+async fn apply_command_in_strict_mode_requires_second_approver() {
     let (cluster, admin) = start_safe_cluster().await;
     assert_eq!(cluster.description.groups, 5);
     assert!(
@@ -101,7 +101,7 @@ async fn apply_command_on_safe_cluster_requires_second_approver() {
 }
 
 #[tokio::test]
-async fn apply_command_for_tenant_requires_approval_and_delete_flag() {
+async fn applying_tenant_config_file_requires_approval() {
     let (cluster, operator) = start_safe_cluster().await;
     let file = cluster.path("customer.toml");
     let apply = |client: &Client, extra: &[&str]| run_as(&cluster, client, &[&["apply", &file], extra].concat());
@@ -166,7 +166,7 @@ async fn apply_command_for_tenant_requires_approval_and_delete_flag() {
 }
 
 #[test]
-fn init_with_safe_flag_explains_backup_recipient_and_zone() {
+fn safe_init_sets_up_encrypted_backups() {
     let outside = tempfile::tempdir().unwrap();
     let [folder, keys, backup_folder] =
         ["try", "keys", "to"].map(|name| outside.path().join(name).display().to_string());

@@ -93,7 +93,7 @@ fn read_keys(entries: &[Value]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn combined_reads_are_audited_once_despite_node_crash() {
+async fn aggregated_audit_entries_count_each_read_once_despite_node_crash() {
     let mut cluster = TestCluster::start("eu", "3").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let TestTenant { admin: tenant_admin, agent } = TestTenant::create(&admin, "acme").await;
@@ -174,7 +174,7 @@ async fn tenant_auditor_sees_only_that_tenants_audit_entries() {
 }
 
 #[tokio::test]
-async fn audit_log_is_served_as_checkpoint_and_tiles() {
+async fn audit_log_is_served_in_transparency_log_format() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let logs = admin.get("/v1/audit/logs").await.assert_status(200).json();

@@ -76,7 +76,7 @@ async fn files_missing_from_backups_raise_an_alert() {
 }
 
 #[tokio::test]
-async fn backup_measure_fails_when_earlier_chain_is_damaged() {
+async fn backup_compliance_check_fails_when_earlier_chain_is_damaged() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     expect_success(&fixture.run("controls setup"));
     back_up(&fixture.cluster, &fixture.admin);
@@ -93,7 +93,7 @@ async fn backup_measure_fails_when_earlier_chain_is_damaged() {
 }
 
 #[tokio::test]
-async fn trial_restore_writes_no_backups_and_foreign_ones_are_reported() {
+async fn trial_restore_of_cluster_creates_no_new_backups() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "first").await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -205,7 +205,7 @@ fn prolong_full_backup(fixture: &Fixture, region: &str, restore_time: &str) {
 }
 
 #[tokio::test]
-async fn point_in_time_restore_works_during_partition_move_backup() {
+async fn restore_works_for_time_shortly_after_partition_move() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "erased").await;
     expect_success(&fixture.run("cluster add-groups --total 4 --yes"));
@@ -245,7 +245,7 @@ async fn point_in_time_restore_works_during_partition_move_backup() {
 }
 
 #[tokio::test]
-async fn point_in_time_restore_works_during_tenant_move_backups() {
+async fn point_in_time_restore_works_in_middle_of_tenant_move() {
     const NODES: [&str; 2] = ["eu-1", "us-1"];
     let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "old").await;
@@ -280,7 +280,7 @@ async fn point_in_time_restore_works_during_tenant_move_backups() {
 }
 
 #[tokio::test]
-async fn restore_rejects_time_during_only_full_backup() {
+async fn restore_rejects_time_before_first_full_backup_completed() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "late").await;
     expect_success(&fixture.run("backups create --full"));

@@ -176,7 +176,7 @@ async fn restore_suggested_by_status_recovers_lost_audit_log() {
 }
 
 #[tokio::test]
-async fn node_restart_does_not_advance_backup_coverage_metric() {
+async fn node_restart_does_not_change_last_backup_time_metric() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     let moment_ms = back_up(&fixture.cluster, &fixture.admin)["moment_ms"].as_f64().unwrap();
     fixture.cluster.stop("eu-1").await;

@@ -199,7 +199,7 @@ fn run_backup_zone_once(cluster: &TestCluster, signer: &Value) -> String {
 }
 
 #[tokio::test]
-async fn restore_tests_are_audited_and_damaged_backup_opens_incident() {
+async fn restore_test_of_damaged_backup_opens_incident() {
     let mut cluster = start_with_backups("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let soc = create_user(&admin, "sam-watch", "platform", json!([{"role": "soc"}])).await;
@@ -244,7 +244,7 @@ async fn restore_tests_are_audited_and_damaged_backup_opens_incident() {
 }
 
 #[tokio::test]
-async fn restored_table_keeps_constraints_and_erasures_after_swap() {
+async fn table_replaced_by_restored_copy_keeps_its_constraints() {
     let cluster = start_with_backups("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let acme = TestTenant::create(&admin, "acme").await;

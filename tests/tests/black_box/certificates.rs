@@ -55,7 +55,7 @@ fn needs_signature(cluster: &TestCluster, admin: &Client) -> bool {
 
 // Invariant (encryption): Clients with the first `ca.pem` of a safe cluster keep working for years.
 #[tokio::test]
-async fn original_ca_file_stays_valid_for_years() {
+async fn clients_with_original_ca_file_can_connect_years_later() {
     let safe_options = ["--safe", "--root-keys", OUTSIDE_FOLDER, "--backup-to", OUTSIDE_FOLDER];
     let mut cluster = TestCluster::start_with(&[&ONE_NODE[..], &safe_options].concat()).await;
     let admin = first_login(
@@ -76,7 +76,7 @@ async fn original_ca_file_stays_valid_for_years() {
 }
 
 #[tokio::test]
-async fn legacy_ca_can_sign_api_certificates_and_expiry_is_reported() {
+async fn ca_from_earlier_release_can_still_sign_api_certificates() {
     let listener = std::sync::OnceLock::new();
     let use_legacy_ca = |cluster: &TestCluster| {
         let mut openssl = Command::new("openssl");

@@ -82,7 +82,7 @@ impl Shell {
 }
 
 #[tokio::test]
-async fn stored_cli_login_is_private_and_bound_to_api_address() {
+async fn stored_cli_login_is_sent_only_to_its_original_address() {
     let shell = Shell::new();
     let api = shell.dev_value("/api");
     let ca = shell.dev_value("/ca");
@@ -115,7 +115,7 @@ async fn stored_cli_login_is_private_and_bound_to_api_address() {
 }
 
 #[tokio::test]
-async fn cli_asks_for_confirmation_except_in_legacy_commands() {
+async fn cli_asks_for_confirmation_before_deleting() {
     let shell = Shell::new();
     let options = shell.session_options();
     let delete = |key: &str| format!("records delete acme/contacts {key} {options}");
@@ -179,7 +179,7 @@ fn cli_manages_tables_and_records() {
 }
 
 #[test]
-fn cli_exits_silently_on_sigpipe_only_from_stdout() {
+fn sigpipe_ends_cli_silently_only_if_stdout_is_closed() {
     let (_, closed) = std::io::pipe().unwrap();
     let printed =
         Command::new(binary_path()).args(["totp", "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"]).stdout(closed).output();

@@ -171,7 +171,7 @@ fn rule_test_and_explain_commands_describe_failures() {
 }
 
 #[test]
-fn start_rejects_empty_disk_and_init_rejects_nonempty_folder() {
+fn start_and_init_refuse_folders_in_unexpected_state() {
     let cluster = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let started = holdfast(&["start", "--config", &cluster.config_path("eu-1")]);
     assert!(!started.status.success());

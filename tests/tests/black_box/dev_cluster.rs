@@ -43,7 +43,7 @@ fn sample_record_path(info: &Value) -> String {
 }
 
 #[tokio::test]
-async fn dev_cluster_has_sample_data_and_deletes_folder_on_exit() {
+async fn dev_cluster_starts_with_sample_data() {
     let (child, info) = start_dev(&["--samples"]);
     let client = dev_client(&info);
     assert_eq!(client.get(&sample_record_path(&info)).await.assert_status(200).json()["fields"]["name"], "Grace");

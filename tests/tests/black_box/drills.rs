@@ -39,7 +39,7 @@ fn take_healed_node(cluster: &TestCluster) -> Option<&'static str> {
 }
 
 #[tokio::test]
-async fn drill_measures_recovery_from_killed_leader_and_undoes_fault() {
+async fn drill_measures_recovery_time_after_leader_is_killed() {
     let mut cluster = TestCluster::start("eu", "3").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let text = std::fs::read_to_string("../cluster/bia.toml").unwrap();
@@ -92,7 +92,7 @@ async fn drills_are_refused_in_production() {
 }
 
 #[tokio::test]
-async fn drill_is_refused_if_ordinary_tenant_has_reserved_name() {
+async fn drill_is_refused_if_its_tenant_name_is_already_taken() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     admin.post("/v1/tenants", json!({"name": "holdfast-drills"})).await.assert_status(201);

@@ -133,7 +133,7 @@ async fn erasure_stays_unverified_while_node_is_down() {
 }
 
 #[tokio::test]
-async fn resumed_erasure_waits_for_region_that_tenant_moved_to() {
+async fn resumed_erasure_waits_for_tenants_newly_added_region() {
     let mut fixture = Fixture::new(TestCluster::start("eu,us", "3").await, &["eu"]).await;
     fixture.admin.patch("/v1/retention", json!({"logs": {"changes": 1}})).await.assert_status(200);
     let custodian =

@@ -211,7 +211,7 @@ async fn incident_of_muted_entity_is_escalated_only_after_unmuting() {
 }
 
 #[tokio::test]
-async fn incident_deadline_triggers_reminder_and_vital_asset_raises_risk() {
+async fn approaching_incident_deadline_triggers_reminder() {
     let webhook = WebhookReceiver::start().await;
     let lab = SocLab::start_configured("1", |cluster| webhook.configure(cluster)).await;
     lab.send_event("forced", "ann").await;

@@ -124,7 +124,7 @@ async fn search_job_is_visible_only_to_owner_on_every_node() {
 }
 
 #[tokio::test]
-async fn threat_hunt_reproduces_alerts_and_archive_survives_crash() {
+async fn running_rules_on_archived_events_reproduces_live_alerts() {
     let mut cluster = TestCluster::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rule_pack_path()]).await;
     let anonymous = cluster.client("eu-1");
     let platform_admin = people::login_first_admin(&cluster, &anonymous).await;

@@ -22,7 +22,7 @@ fn run_with(arguments: &[&str], connection: &[String]) -> Output {
 }
 
 #[tokio::test]
-async fn killed_import_resumes_and_reports_bad_rows_once() {
+async fn killed_import_resumes_where_it_stopped() {
     let cluster = TestCluster::start("eu", "1").await;
     let agent =
         TestTenant::create(&people::login_first_admin(&cluster, &cluster.client("eu-1")).await, "acme").await.agent;
@@ -100,7 +100,7 @@ async fn table_export_and_import_preserve_values_in_every_format() {
 }
 
 #[tokio::test]
-async fn import_of_keys_alone_keeps_existing_fields() {
+async fn importing_file_with_only_keys_keeps_existing_fields() {
     let cluster = TestCluster::start("eu", "1").await;
     let agent =
         TestTenant::create(&people::login_first_admin(&cluster, &cluster.client("eu-1")).await, "acme").await.agent;
@@ -121,7 +121,7 @@ async fn import_of_keys_alone_keeps_existing_fields() {
 }
 
 #[tokio::test]
-async fn merging_import_keeps_fields_and_replacing_import_reports_removals() {
+async fn import_removes_existing_fields_only_in_replace_mode() {
     let cluster = TestCluster::start("eu", "1").await;
     let TestTenant { admin, agent } =
         TestTenant::create(&people::login_first_admin(&cluster, &cluster.client("eu-1")).await, "acme").await;

@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 #[tokio::test]
-async fn prometheus_alerts_fire_on_first_occurrence_after_node_start() {
+async fn prometheus_alerts_fire_on_first_failure_after_node_start() {
     let cluster = TestCluster::start_configured(&["--regions", "eu", "--nodes", "1"], |cluster| {
         let pipeline = cluster.path("pipeline.toml");
         fs::write(&pipeline, "[sinks.desk]\ntype = 'directory'\ninputs = ['alerts']\nfolder = 'desk'\n").unwrap();

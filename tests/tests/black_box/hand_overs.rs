@@ -79,7 +79,7 @@ fn latest_restorable_change(backups: &str, timestamp: &str) -> String {
 }
 
 #[tokio::test]
-async fn restore_during_tenant_move_keeps_writes_of_remaining_region() {
+async fn restore_to_time_of_tenant_move_keeps_acknowledged_writes() {
     const NODES: [&str; 3] = ["eu-1", "us-1", "ap-1"];
     let mut fixture = Fixture::new(start_with_backups("eu,us,ap", "1").await, &["eu", "us"]).await;
     fixture.write_sample("eu-1", "old").await;
@@ -134,7 +134,7 @@ async fn write_until_handed_over(fixture: &Fixture) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn target_region_of_tenant_move_never_redirects_after_barrier() {
+async fn target_region_does_not_redirect_requests_once_tenant_is_copied() {
     let fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "old").await;
     let started = fixture.run("tenants move acme --regions us --yes --no-wait --json");
@@ -158,7 +158,7 @@ async fn target_region_of_tenant_move_never_redirects_after_barrier() {
 }
 
 #[tokio::test]
-async fn point_in_time_restore_works_around_tenant_handover() {
+async fn restore_works_for_times_just_before_and_after_tenant_move() {
     let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "old").await;
     back_up(&fixture.cluster, &fixture.admin);
@@ -182,7 +182,7 @@ async fn point_in_time_restore_works_around_tenant_handover() {
 }
 
 #[tokio::test]
-async fn tenant_handover_is_backed_up_despite_backup_node_crash() {
+async fn tenant_move_is_backed_up_even_if_backup_node_crashes() {
     let mut fixture = Fixture::new(start_with_backups("eu,us", "3").await, &["eu"]).await;
     fixture.write_sample("eu-1", "old").await;
     back_up(&fixture.cluster, &fixture.admin);

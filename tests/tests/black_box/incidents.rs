@@ -271,7 +271,7 @@ async fn cli_handles_incident_from_acknowledgement_to_closure() {
 }
 
 #[tokio::test]
-async fn cli_closes_only_incidents_it_has_shown() {
+async fn cli_refuses_to_close_incident_that_changed_since_it_was_shown() {
     let lab = SocLab::start("1").await;
     let run = |line: &str| lab.run(&Vec::from_iter(["incidents"].into_iter().chain(line.split(' '))));
     lab.send_event("forced", "ann").await;
@@ -312,7 +312,7 @@ async fn cli_closes_only_incidents_it_has_shown() {
 }
 
 #[tokio::test]
-async fn incident_events_exclude_observations_that_merely_contain_user_name() {
+async fn incident_omits_unrelated_events_that_merely_contain_user_name() {
     let lab = SocLab::start("1").await;
     let (succeeded, text) = lab.run(&["controls", "setup"]);
     assert!(succeeded, "{text}");
@@ -328,7 +328,7 @@ async fn incident_events_exclude_observations_that_merely_contain_user_name() {
 }
 
 #[tokio::test]
-async fn incident_events_include_processes_started_meanwhile_on_same_host() {
+async fn incident_includes_processes_started_on_its_host_at_same_time() {
     let lab = SocLab::start("1").await;
     let time_ms = now_ms();
     let process = |time, name| json!({"type": "EXECVE", "time": time, "device": {"hostname": "web"}, "message": name});

@@ -9,7 +9,7 @@ use reqwest::Method;
 use serde_json::json;
 
 #[tokio::test]
-async fn read_budget_is_shared_by_all_nodes_of_region() {
+async fn record_read_quota_is_shared_by_all_nodes_of_region() {
     let fixture = Fixture::new(TestCluster::start("eu", "3").await, &["eu"]).await;
     fixture.owner.put(&record_path("acme", "c-1"), json!({"fields": {"name": "Ann"}})).await.assert_status(201);
     for entry in [

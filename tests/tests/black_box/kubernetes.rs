@@ -9,7 +9,7 @@ fn run_documented_steps(ip_version: &str) {
 }
 
 #[test]
-fn kubernetes_guide_adds_removes_and_repairs_ipv6_pods() {
+fn kubernetes_guide_steps_work_with_ipv6() {
     run_documented_steps("6");
 }
 

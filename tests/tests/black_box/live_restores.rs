@@ -73,7 +73,7 @@ async fn recordings_are_restored_from_backup_of_tenants_previous_region() {
 }
 
 #[tokio::test]
-async fn tenant_restore_preserves_references_and_recovers_dropped_tables() {
+async fn tenant_restore_recovers_dropped_tables_with_their_references() {
     let fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     let owner = &fixture.owner;
     let tables = format!("{TENANT}/tables");
@@ -125,7 +125,7 @@ async fn tenant_restore_preserves_references_and_recovers_dropped_tables() {
 }
 
 #[tokio::test]
-async fn tenant_restore_keeps_later_locks_and_restrictions() {
+async fn tenant_restore_keeps_legal_holds_placed_after_backup() {
     let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu"]).await;
     fixture.owner.patch(BUCKET, json!({"object_lock": true, "versioning": "enabled"})).await.assert_status(200);
     fixture.write_sample("eu-1", "call").await;
@@ -157,7 +157,7 @@ async fn tenant_restore_keeps_later_locks_and_restrictions() {
 }
 
 #[tokio::test]
-async fn region_restore_keeps_later_locks_and_revocations() {
+async fn region_restore_does_not_undo_later_access_revocations() {
     let mut fixture = Fixture::new(start_with_backups("eu,us", "1").await, &["eu", "us"]).await;
     let owner = &fixture.owner;
     owner.patch(BUCKET, json!({"object_lock": true, "versioning": "enabled"})).await.assert_status(200);

@@ -252,7 +252,7 @@ mod slow {
 
     #[tokio::test]
     #[ignore = "slow"]
-    async fn minio_receives_sole_recording_copy_only_after_first_backup() {
+    async fn unreplicated_recording_moves_to_minio_only_after_backup() {
         let (mut fixture, minio) = start_with_object_store(&["eu"], "1", false).await;
         fixture.write_sample("eu-1", "only").await;
         // Each pass takes five seconds, and shows no sign of a file that it has left alone.

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{TcpListener, TcpStream};
 
 #[tokio::test]
-async fn tenant_move_keeps_uncopyable_files_until_loss_is_accepted() {
+async fn tenant_move_keeps_damaged_recording_until_operator_accepts_loss() {
     let mut fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu"]).await;
     fixture.write_sample("eu-1", "damaged").await;
     let file = fixture.recording_files("eu-1").remove(0);
@@ -78,7 +78,7 @@ async fn missing_data_report_lists_unreachable_region_as_unchecked() {
 }
 
 #[tokio::test]
-async fn topology_change_losing_backups_or_exports_requires_confirmation_flag() {
+async fn topology_change_that_would_lose_backups_needs_confirmation() {
     let mut cluster = start_with_backups("eu,us", "1").await;
     cluster.kill("us-1");
     let config = fs::read_to_string(cluster.config_path("us-1")).unwrap();
@@ -115,7 +115,7 @@ async fn dead_node_holding_last_recording_copy_is_not_removed() {
 }
 
 #[tokio::test]
-async fn node_removal_first_repairs_archive_files_on_remaining_node() {
+async fn node_removal_preserves_archive_files_that_have_no_other_copy() {
     /// An archive writes files at once when it has this many events.
     const EVENTS: u64 = 50_000;
     let mut fixture = Fixture::new(TestCluster::start("eu", "1").await, &["eu"]).await;
@@ -148,7 +148,7 @@ async fn node_removal_first_repairs_archive_files_on_remaining_node() {
 }
 
 #[tokio::test]
-async fn forgetting_region_that_holds_sole_copies_requires_confirmation_flag() {
+async fn dropping_lost_region_with_unreplicated_files_needs_confirmation() {
     let fill_disk = |cluster: &TestCluster| {
         replace_in_file(&cluster.config_path("eu-1"), RESERVE_SETTING, "reserve_mib = 4000000000")
     };
@@ -269,7 +269,7 @@ async fn replaced_node_delivers_buffered_events_before_removal() {
 }
 
 #[tokio::test]
-async fn node_removal_waits_for_buffered_events_unless_declared_dead() {
+async fn node_removal_waits_for_buffered_events_unless_node_is_dead() {
     let (mut fixture, ..) = start_with_buffered_events("3").await;
     fixture.cluster.stop("eu-1").await;
     replace_in_file(&fixture.cluster.path("nodes/eu-1/pipeline.toml"), "buffer =", "# buffer =");

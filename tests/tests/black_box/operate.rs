@@ -79,7 +79,7 @@ async fn region_rejoins_after_disk_loss_with_accurate_status() {
 }
 
 #[tokio::test]
-async fn immutable_setting_change_is_rejected_with_old_value() {
+async fn error_for_changed_immutable_setting_names_original_value() {
     let mut cluster = TestCluster::start("eu", "1").await;
     cluster.stop("eu-1").await;
     let path = cluster.path("cluster.toml");
@@ -166,7 +166,7 @@ fn config_check_and_node_start_reject_same_errors() {
 }
 
 #[tokio::test]
-async fn node_reloads_renewed_certificate_and_reports_unready_while_stopping() {
+async fn node_reloads_renewed_certificate_without_restart() {
     let other = TestCluster::init(&["--regions", "eu", "--nodes", "1"]);
     let set_stop_notice = |cluster: &TestCluster| {
         let node = std::fs::read_to_string(cluster.config_path("eu-1")).unwrap();

@@ -44,7 +44,7 @@ async fn settings_push_never_undoes_later_changes() {
 }
 
 #[tokio::test]
-async fn cli_updates_keep_unspecified_settings_or_report_their_removal() {
+async fn cli_updates_never_silently_remove_unspecified_settings() {
     let fixture = Fixture::new(TestCluster::start("eu", "1").await, &["eu"]).await;
     let as_owner = |line: &str| run_as(&fixture.cluster, &fixture.owner, &Vec::from_iter(line.split(' ')));
     let quota = async || fixture.admin.get("/v1/tenants/acme").await.json()["quota"].take();

@@ -136,7 +136,7 @@ fn each_hsm_key_id_derives_distinct_root_key() {
 }
 
 #[test]
-fn hsm_key_created_per_manual_requires_pin() {
+fn hsm_key_created_as_documented_requires_pin() {
     let token = HsmToken::create();
     token.run_documented("holdfast-01 --id 01");
     assert!(token.pkcs11_tool("--login --list-objects").contains("always sensitive"));
@@ -148,7 +148,7 @@ fn hsm_key_created_per_manual_requires_pin() {
 }
 
 #[tokio::test]
-async fn legacy_hsm_key_starts_node_and_can_be_rotated() {
+async fn hsm_key_created_by_earlier_release_still_works() {
     let token = HsmToken::create();
     token.pkcs11_tool(RELEASED_KEY);
     let old = token.run_ok(&["sh", "-c", RELEASED_SCRIPT, MODULE, PIN]);

@@ -259,7 +259,7 @@ async fn client_address_is_preserved_behind_every_proxy() {
 }
 
 #[tokio::test]
-async fn login_lockout_affects_only_failing_client_behind_proxy() {
+async fn login_lockout_behind_proxy_applies_only_to_offending_client() {
     let (cluster, proxies, admin) = start_with_proxies().await;
     let auditor = people::create_user(&admin, "petra", "platform", json!([{"role": "auditor"}])).await;
     // The address is locked only if the failures through all proxies count for it.

@@ -81,7 +81,7 @@ fn assert_no_plaintext(mut cluster: TestCluster, nodes: &[&str]) {
 }
 
 #[tokio::test]
-async fn s3_recordings_survive_faults_and_are_encrypted_and_audited() {
+async fn s3_recordings_survive_damaged_copies_outages_and_full_disks() {
     let short_stall_timeout = |cluster: &TestCluster| {
         edit_config(cluster, "eu-1", |text| text.replace("[s3]\n", "[s3]\nstall_seconds = 3\n"));
     };

@@ -39,7 +39,7 @@ async fn wait_for_reconciliation(admin: &Client, path: &str, pointer: &str, valu
 }
 
 #[tokio::test]
-async fn full_register_purges_closed_entries_to_make_room() {
+async fn full_asset_register_purges_deleted_entries_to_make_room() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     for batch in 0..25 {
@@ -56,7 +56,7 @@ async fn full_register_purges_closed_entries_to_make_room() {
 }
 
 #[tokio::test]
-async fn delayed_badge_event_is_checked_against_rights_at_its_time() {
+async fn delayed_badge_event_is_checked_against_rights_at_event_time() {
     let cluster = TestCluster::start("eu", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let ann = people::create_user(&admin, "ann", "platform", json!([{"role": "auditor"}])).await;
@@ -94,7 +94,7 @@ async fn delayed_badge_event_is_checked_against_rights_at_its_time() {
 }
 
 #[tokio::test]
-async fn only_region_receiving_sensors_readings_reports_it_silent() {
+async fn silent_sensor_is_reported_only_by_region_that_receives_its_data() {
     let mut cluster = TestCluster::start("eu,us", "1").await;
     let us = people::login_first_admin(&cluster, &cluster.client("us-1")).await;
     let eu = cluster.client("eu-1").with_token(us.token.as_deref().unwrap());

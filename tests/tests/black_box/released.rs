@@ -54,7 +54,7 @@ async fn cluster_stored_by_first_release_opens_after_credentials_expire() {
 }
 
 #[tokio::test]
-async fn cluster_stored_by_second_release_opens_with_all_data() {
+async fn data_written_by_second_release_is_readable_after_upgrade() {
     run_at_time(second::FRESH_TIME, second::check_upgrade(ClusterAge::Fresh)).await;
 }
 
@@ -65,7 +65,7 @@ async fn cluster_stored_by_second_release_opens_after_credentials_expire() {
 }
 
 #[tokio::test]
-async fn backups_of_second_release_can_be_restored() {
+async fn backups_made_by_second_release_can_be_restored() {
     run_at_time(second::FRESH_TIME, second::check_released_backups()).await;
 }
 
@@ -75,7 +75,7 @@ async fn detection_rule_changes_caused_by_upgrade_are_audited() {
 }
 
 #[tokio::test]
-async fn third_release_cluster_can_be_upgraded_backed_up_and_restored() {
+async fn cluster_created_by_third_release_can_be_upgraded() {
     run_at_time(third::FRESH_TIME, third::check_upgrade_and_restore()).await;
 }
 
@@ -85,7 +85,7 @@ async fn backups_of_third_release_can_be_restored() {
 }
 
 #[tokio::test]
-async fn fourth_release_cluster_can_be_upgraded_backed_up_and_restored() {
+async fn cluster_from_release_4_can_be_upgraded_backed_up_and_restored() {
     run_at_time(fourth::FRESH_TIME, fourth::check_upgrade_and_restore()).await;
 }
 

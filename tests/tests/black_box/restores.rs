@@ -258,7 +258,7 @@ async fn three_region_cluster_is_restored_twice_without_data_loss() {
 }
 
 #[tokio::test]
-async fn interrupted_restore_resumes_and_mismatched_restore_times_are_rejected() {
+async fn interrupted_restore_can_be_resumed() {
     let mut cluster = start_with_backups("eu,us", "1").await;
     let mut codes = TotpCodes::new(&cluster.first_admin.totp);
     let admins = login_admin_everywhere(&cluster, &mut codes).await;

@@ -135,7 +135,7 @@ async fn diverged_region_stops_and_its_writes_remain_exportable() {
 
 // Invariant (durability): The only region stops behind its last backup, and no feed continues across the rollback.
 #[tokio::test]
-async fn single_region_cluster_stops_when_older_than_its_backup() {
+async fn single_region_cluster_stops_if_rolled_back_to_before_last_backup() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     let changes = "/v1/tenants/acme/tables/contacts/changes?wait=0";
     let follow = async |fixture: &Fixture, position: &str| {
@@ -174,7 +174,7 @@ async fn single_region_cluster_stops_when_older_than_its_backup() {
 }
 
 #[tokio::test]
-async fn restarted_node_missing_audit_entries_is_not_considered_rolled_back() {
+async fn node_that_only_lags_in_audit_log_is_not_considered_rolled_back() {
     let mut fixture = Fixture::new(start_with_backups("eu", "3").await, &["eu"]).await;
     for round in 0..3 {
         fixture.cluster.stop("eu-2").await;
@@ -203,7 +203,7 @@ async fn follower_reverted_to_disk_snapshot_catches_up() {
 }
 
 #[tokio::test]
-async fn node_stops_if_majority_lost_its_writes() {
+async fn node_stops_when_majority_has_lost_writes_it_committed() {
     let mut fixture = Fixture::new(TestCluster::start("eu", "3").await, &["eu"]).await;
     take_snapshot(&mut fixture.cluster, "eu-2").await;
     fixture.cluster.stop("eu-3").await;

@@ -152,7 +152,7 @@ async fn runbooks_recover_lost_disk_and_lost_region() {
 }
 
 #[tokio::test]
-async fn tenant_with_lost_data_is_refused_until_restored() {
+async fn requests_to_tenant_with_lost_data_fail_until_it_is_restored() {
     let mut grown = GrownCluster::start().await;
     grown.fixture.owner.post("/v1/tenants/acme/buckets", json!({"name": "unsaved"})).await.assert_status(201);
     grown.lose_disks(&EU).await;

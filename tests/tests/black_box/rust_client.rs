@@ -76,7 +76,7 @@ async fn rust_client_readme_example_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_rust_client_loses_no_changes_and_rejects_unrepresentable_values() {
+async fn rust_client_change_feed_loses_nothing_when_calls_are_cancelled() {
     let test_cluster = TestCluster::start("eu", "1").await;
     let cluster = connect_as_agent(&test_cluster, &node_url(&test_cluster, "eu-1")).await;
     let contacts_table = cluster.table("acme", "contacts");
@@ -115,7 +115,7 @@ async fn concurrent_rust_client_loses_no_changes_and_rejects_unrepresentable_val
 }
 
 #[tokio::test]
-async fn typed_rust_client_preserves_values_and_closes_unfinished_exports() {
+async fn typed_rust_client_round_trips_times_and_bytes() {
     #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
     struct Call {
         at: String,

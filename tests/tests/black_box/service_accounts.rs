@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde_json::json;
 
 #[tokio::test]
-async fn service_account_can_be_limited_to_tables_rotated_and_disabled() {
+async fn service_account_can_be_managed_from_command_line() {
     let cluster = TestCluster::start("eu", "1").await;
     let anonymous = cluster.client("eu-1");
     let admin = people::login_first_admin(&cluster, &anonymous).await;

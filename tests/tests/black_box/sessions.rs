@@ -130,7 +130,7 @@ async fn recovered_admin_needs_only_one_totp_code_to_log_in() {
 }
 
 #[tokio::test]
-async fn failed_logins_hide_account_existence_and_cause_lockout() {
+async fn repeated_failed_logins_lock_account() {
     let cluster = TestCluster::start("eu", "1").await;
     let anonymous = cluster.client("eu-1");
     let attempt = async |login: &str, password: &str| {
@@ -153,7 +153,7 @@ async fn failed_logins_hide_account_existence_and_cause_lockout() {
 }
 
 #[tokio::test]
-async fn session_is_bound_to_ip_and_logout_reaches_all_nodes() {
+async fn session_is_valid_only_from_its_ip_address_until_logout() {
     let cluster = TestCluster::start("eu", "3").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let token = admin.token.clone().unwrap();

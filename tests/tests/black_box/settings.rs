@@ -127,7 +127,7 @@ async fn status_reports_differing_node_settings_until_they_are_imported() {
 }
 
 #[tokio::test]
-async fn pushed_pipeline_is_validated_by_all_nodes_including_secrets() {
+async fn invalid_pipeline_settings_are_rejected_on_push() {
     let mut fixture = Fixture::new(TestCluster::start("eu,us", "1").await, &["eu"]).await;
     import_settings(&fixture.cluster, &fixture.admin).await;
     let address = free_addresses().api;
@@ -309,7 +309,7 @@ async fn rule_pack_removal_while_node_is_down_is_audited() {
 }
 
 #[tokio::test]
-async fn backup_destination_is_changeable_at_runtime_and_survives_restore() {
+async fn backup_destination_can_be_changed_at_runtime() {
     let mut fixture = Fixture::new(start_with_backups("eu", "1").await, &["eu"]).await;
     import_settings(&fixture.cluster, &fixture.admin).await;
     back_up(&fixture.cluster, &fixture.admin);

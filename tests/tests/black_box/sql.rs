@@ -55,7 +55,7 @@ async fn load_tables(acme: &TestTenant, tables: &Value) {
 }
 
 #[tokio::test]
-async fn sql_matches_sqlite_and_respects_rights_and_limits() {
+async fn sql_queries_return_same_rows_as_sqlite() {
     let mut cluster = TestCluster::start("eu", "1").await;
     let generated = std::process::Command::new("python3").arg("tests/black_box/sql_queries.py").output().unwrap();
     assert!(generated.status.success(), "{}", output_text(&generated));

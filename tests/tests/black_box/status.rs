@@ -126,7 +126,7 @@ async fn status_reports_vanished_files_and_lost_redundancy() {
 }
 
 #[tokio::test]
-async fn two_node_region_reports_no_redundancy_and_survives_address_swap() {
+async fn two_node_region_restarts_after_nodes_swap_addresses() {
     let mut fixture = Fixture::new(TestCluster::start("eu", "2").await, &["eu"]).await;
     fixture.wait_for_finding(&["warning copies eu: the region stops if it loses another node"]).await;
     expect_success(&fixture.run("cluster adopt --yes"));

@@ -83,7 +83,7 @@ async fn enable_strict_mode(cli: &Cli, TestTenant { admin: tina, agent: ann }: &
 }
 
 #[tokio::test]
-async fn strict_mode_requires_approvals_and_disabling_it_raises_alert() {
+async fn strict_mode_requires_second_admin_to_approve_changes() {
     let mut cluster = TestCluster::start("eu", "1").await;
     let ada = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let acme = TestTenant::create(&ada, "acme").await;

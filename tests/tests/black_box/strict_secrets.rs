@@ -26,7 +26,7 @@ fn generate_age_key(path: &str) -> String {
 }
 
 #[test]
-fn strict_init_shares_metrics_token_with_prometheus() {
+fn init_in_strict_mode_configures_prometheus_with_metrics_token() {
     let machines = tempfile::NamedTempFile::new().unwrap();
     fs::write(&machines, "[[regions]]\nname = 'eu'\nnodes = [{ address = '192.0.2.1', port = 7400 }]").unwrap();
     let cluster = TestCluster::init(&["--strict", "--machines", machines.path().to_str().unwrap()]);
@@ -56,7 +56,7 @@ async fn metrics_need_token_but_health_checks_do_not() {
 }
 
 #[tokio::test]
-async fn restore_in_strict_mode_requires_handover_instead_of_private_key() {
+async fn restore_in_strict_mode_refuses_backup_private_key_on_node() {
     let configure_backups = |cluster: &TestCluster| {
         fs::create_dir_all(cluster.path("backups")).unwrap();
         let recipient = generate_age_key(&cluster.path("backup.key"));

@@ -149,7 +149,7 @@ async fn table_history_keeps_earlier_record_versions() {
 }
 
 #[tokio::test]
-async fn strong_tables_and_bounded_counters_stay_consistent_across_regions() {
+async fn sequences_and_bounded_counters_stay_consistent_across_regions() {
     let mut cluster = TestCluster::start("eu,us,ap", "1").await;
     let admin = people::login_first_admin(&cluster, &cluster.client("eu-1")).await;
     let TestTenant { admin: tenant_admin, agent: eu, .. } = TestTenant::create(&admin, "acme").await;

@@ -169,7 +169,7 @@ fn dev_upgrade_command_covers_all_releases_or_the_named_one() {
 }
 
 #[test]
-fn dev_test_command_builds_one_crate_and_lists_ignored_tests() {
+fn dev_test_command_builds_only_the_named_crate() {
     let machine = FakeMachine::new();
     fs::write(machine.path("checkout/crates/storage/Cargo.toml"), "[package]\nname = \"disks\"\n").unwrap();
     let run = |output: &str| {

@@ -77,7 +77,7 @@ fn interrupted_release_script_resumes_in_middle_of_step() {
 }
 
 #[test]
-fn release_script_after_fix_reruns_only_failures_lint_and_tests() {
+fn release_script_does_not_repeat_passed_slow_steps_after_fix() {
     let machine = create_repository();
     fs::write(machine.path("home/failing"), "chaos model --plant torn:atomicity").unwrap();
     let (code, text, _) = run_release(&machine, &[]);

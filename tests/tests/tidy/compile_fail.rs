@@ -55,7 +55,7 @@ fn compile_errors(source: &Path) -> BTreeMap<usize, String> {
 
 // Invariant (tenants): No record is reached without a verified session.
 #[test]
-fn bypassing_sessions_or_scopes_fails_to_compile() {
+fn code_that_bypasses_authorisation_fails_to_compile() {
     for source in std::fs::read_dir("ui").unwrap() {
         let source = source.unwrap().path();
         let text = std::fs::read_to_string(&source).unwrap();

@@ -180,7 +180,7 @@ fn only_cli_starts_multi_thread_runtime() {
 }
 
 #[test]
-fn manifest_lints_detect_planted_violations() {
+fn cargo_manifest_lints_detect_deliberate_violations() {
     let table = "<!-- tidy: dependencies -->\n| `model` | | |\n| `storage` | model | rocksdb |\n<!-- /tidy -->";
     let model = "[dependencies]\nserde.workspace = true";
     let storage = "[dependencies]\nmodel.workspace = true\nrocksdb.workspace = true";

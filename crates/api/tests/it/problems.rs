@@ -106,7 +106,7 @@ async fn request_exceeding_time_limit_returns_503() {
 }
 
 #[tokio::test]
-async fn caller_carries_trace_context_and_omits_token_from_debug_output() {
+async fn debug_output_of_caller_omits_bearer_token() {
     let gateway = Arc::new(FakeGateway::default());
     expect_problem(&test_router(&gateway), "k", 404, "not-found").await;
     let caller = gateway.caller.lock().unwrap().take().unwrap();

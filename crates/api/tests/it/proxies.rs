@@ -60,7 +60,7 @@ async fn proxy_is_trusted_only_for_its_configured_header_or_protocol() {
 }
 
 #[tokio::test]
-async fn http_proxy_is_trusted_behind_tcp_proxy() {
+async fn http_proxy_behind_tcp_proxy_can_forward_client_address() {
     let server = start_server().await;
     let line = format!("PROXY TCP4 {X_FORWARDED_PROXY} 127.0.0.1 56324 443\r\n");
     assert_eq!(observed_address(&server, TCP_PROXY, line.as_bytes(), BOTH_HEADERS).await, "192.0.2.3");

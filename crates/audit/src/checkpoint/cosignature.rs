@@ -82,7 +82,7 @@ mod tests {
         "X1/HgAAAAABkGFDLyImO/kkLKIZua7YPYkJItWFqp1+UZfqQEot7MQVhGDjMVFKD8HnSzdkSK9k+k0RhhPySCFP6osY2kqLbEBEqBw==";
 
     #[test]
-    fn cosignature_matches_test_vector_and_is_not_a_log_signature() {
+    fn checkpoint_cosignature_matches_test_vector() {
         let key = SigningKey::from_seed(Secret::from_bytes([7; 32]));
         let public_key = CosignerKey::new("c", "us", key.verifying_key()).unwrap();
         assert_eq!(public_key.to_string(), KEY);

@@ -127,7 +127,7 @@ fn verifier_allows_only_purged_audit_entries_to_be_missing() {
 }
 
 #[test]
-fn verifier_counts_erased_audit_details_and_reports_forged_ones() {
+fn verifier_distinguishes_erased_from_forged_audit_details() {
     let (mut log, checkpoint) = build_log(30);
     log.details.remove(&3);
     log.details.insert(6, detail(7).encode());
@@ -215,7 +215,7 @@ fn edited_and_rehashed_audit_log_contradicts_signed_checkpoint() {
 }
 
 #[test]
-fn forged_entry_with_matching_hash_is_located_by_parent_tile() {
+fn audit_verifier_locates_entry_forged_together_with_its_hash() {
     let (mut log, checkpoint) = build_log(600);
     let forged = leaf(10_000, &detail(0));
     log.hashes.get_mut(&0).unwrap()[301] = leaf_hash(&forged);

@@ -87,7 +87,7 @@ fn blob_write_is_verified_and_idempotent() {
 }
 
 #[test]
-fn unreferenced_backup_blobs_are_removed_unless_list_is_damaged() {
+fn backup_cleanup_removes_only_unreferenced_blobs() {
     let folder = tempfile::tempdir().unwrap();
     let catalog = catalog_with_backups(folder.path(), 0, &[]);
     let old = sample_tag(1);
@@ -107,7 +107,7 @@ fn unreferenced_backup_blobs_are_removed_unless_list_is_damaged() {
 }
 
 #[test]
-fn blob_inventory_passes_cover_each_slot_once() {
+fn blob_inventory_is_split_into_ranges_without_gaps_or_overlaps() {
     let folder = tempfile::tempdir().unwrap();
     let mut full = store_full_backup(&catalog_with_backups(folder.path(), 0, &[]), 1, &[1], sample_tag(1));
     for (rows, count) in [(1, 1), (1_400_000, 3), (u64::MAX, 256)] {
@@ -118,7 +118,7 @@ fn blob_inventory_passes_cover_each_slot_once() {
 }
 
 #[test]
-fn incremental_backup_lists_blobs_of_bucket_not_yet_known() {
+fn incremental_backup_lists_blobs_of_newly_created_bucket() {
     let folder = tempfile::tempdir().unwrap();
     let catalog = catalog_with_backups(folder.path(), 0, &[]);
     let entry = sample_blob(1).0;

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn restore_orders_misdated_change_by_its_neighbours_or_refuses() {
+    fn point_in_time_restore_handles_wrong_timestamps_unless_ambiguous() {
         assert_eq!(restored_count(0, &[40_000, AT_MS, 60_000]), Some(2));
         assert_eq!(restored_count(1, &[IMPLAUSIBLE_MS, 60_000]), Some(1));
         assert_eq!(restored_count(0, &[IMPLAUSIBLE_MS, 40_000, 60_000, IMPLAUSIBLE_MS]), Some(2));

@@ -249,7 +249,7 @@ mod tests {
         link = '127.0.0.1:1'\napi = '127.0.0.1:2'\nmetrics = '127.0.0.1:3'";
 
     #[test]
-    fn interrupted_restore_resumes_only_with_identical_rows() {
+    fn interrupted_restore_resumes_only_if_backup_data_is_unchanged() {
         for (first, resumes) in
             [("ab", true), ("abc", true), ("x", false), ("ax", false), ("xb", false), ("abcde", false)]
         {

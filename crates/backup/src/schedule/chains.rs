@@ -56,7 +56,7 @@ mod tests {
     use crate::catalog::tests::{catalog_with_backups, signing_key};
 
     #[test]
-    fn listed_restorable_time_depends_on_intact_previous_chain() {
+    fn backup_chain_listing_reports_earliest_restorable_time() {
         let folder = tempfile::tempdir().unwrap();
         let catalog = catalog_with_backups(folder.path(), 4, &[1, 4]);
         let restorable = || list(&catalog).unwrap().iter().map(|chain| chain.restorable_ms).collect::<Vec<_>>();

@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn backup_destination_check_flags_unsafe_site_environment_and_lock() {
+    fn unsafe_backup_destination_settings_are_reported() {
         let bucket = |endpoint: &str| format!("bucket = {{ endpoint = '{endpoint}', credentials = 'file' }}\n");
         let good =
             parse_destination(&(bucket("https://s3.example") + "site = 'bern'\nenvironment = 'production'")).unwrap();

@@ -68,7 +68,7 @@ mod tests {
     use store::records::recovery_point::AppliedAnalysis;
 
     #[test]
-    fn clock_jump_neither_expires_nor_stops_backups() {
+    fn clock_jump_does_not_disrupt_backup_schedule_or_retention() {
         let today = 100 * DAY_MS;
         let wrong = 900 * DAY_MS;
         assert_eq!(
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn backup_interval_follows_applied_analysis_unless_file_is_stricter() {
+    fn backup_interval_follows_strictest_configured_rpo() {
         let applied = |rpo: &str, is_binding| {
             let bia = Bia::parse(&BUILT_IN_BIA.replace("rpo = \"1 h\"", &format!("rpo = \"{rpo}\""))).unwrap();
             Some(Arc::new(AppliedAnalysis { bia, is_binding }))

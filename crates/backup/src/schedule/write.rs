@@ -360,7 +360,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backup_is_delayed_unless_each_partition_has_one_owner() {
+    fn backup_waits_while_partition_moves_between_raft_groups() {
         let check = |first: &[u16], second: &[u16]| {
             let summary =
                 |owned: &[u16]| (GroupSummary::default(), owned.iter().copied().map(PartitionId::new).collect());

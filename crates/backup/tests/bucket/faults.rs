@@ -141,7 +141,7 @@ fn s3_list_lock_and_delete_requests_survive_transient_faults() {
 }
 
 #[test]
-fn interrupted_download_resumes_while_it_progresses() {
+fn repeatedly_interrupted_download_resumes_with_range_requests() {
     let (store, proxy) = create_bucket("cut", None);
     let content = random_bytes(1 << 20);
     write(&store, "file", &content).unwrap();

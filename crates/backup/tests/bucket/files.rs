@@ -70,7 +70,7 @@ fn bucket_store_deletes_thousand_files_per_request() {
 }
 
 #[test]
-fn default_object_lock_is_reported() {
+fn s3_client_reads_default_object_lock_of_bucket() {
     for (name, retention, expected) in [
         ("lock-none", None, None),
         ("lock-days", COMPLIANCE, Some(ObjectLock { days: 30, is_compliance: true })),

@@ -33,7 +33,7 @@ fn chain_numbers(catalog: &Catalog) -> Vec<u64> {
 }
 
 #[test]
-fn overwritten_manifest_is_read_from_older_version() {
+fn overwritten_backup_manifest_is_read_from_earlier_s3_version() {
     let catalog = catalog_with_chain("manifests");
     let tamper = |method: &str, number| {
         SERVER.s3_request(&format!("{method} /manifests/of/main/{}", catalog.manifest_name(number)), b"x")
@@ -95,7 +95,7 @@ fn segment_has_content(store: &dyn BackupStore, segment: &Segment, content: &[u8
 }
 
 #[test]
-fn overwritten_segments_are_read_from_older_versions() {
+fn overwritten_backup_files_are_read_from_older_object_versions() {
     let (store, _) = create_bucket("segments", COMPLIANCE);
     // Anybody can encrypt for the recipient, so the newer version may well be a segment.
     write_segment(&store, "other", b"other rows");

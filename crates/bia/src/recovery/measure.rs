@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_time_is_unknown_if_service_recovers_too_late() {
+    fn recovery_time_is_unknown_if_measurement_ends_too_soon() {
         assert_eq!(measure(&write_history(5_000..11_000, 15_000)).rto_slo_ms, None);
         assert_eq!(measure(&write_history(5_000..99_000, 15_000)).rto_first_ms, Some(94_005));
     }
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn late_client_timeout_does_not_extend_outage() {
+    fn late_client_timeout_does_not_inflate_measured_recovery_time() {
         let mut history = write_history(0..0, 15_000);
         history[500].outcome = OperationOutcome::Unknown;
         history[500].completed_us += 9_000 * MS;

@@ -106,33 +106,33 @@ mod tests {
     }
 
     #[test]
-    fn drill_phase_ends_as_planned_after_quick_recovery() {
+    fn recovery_drill_phase_is_not_extended_when_target_is_met() {
         assert_eq!(run_phase(5_000..6_000, 800, 15_000), (13_500, RecoveryVerdict::Met));
     }
 
     #[test]
-    fn drill_phase_is_extended_for_late_recovery_within_target() {
+    fn drill_runs_longer_to_confirm_recovery_that_meets_target() {
         assert_eq!(run_phase(6_000..9_500, 800, 15_000), (15_500, RecoveryVerdict::Met));
     }
 
     #[test]
-    fn drill_phase_is_extended_while_operations_are_pending() {
+    fn drill_is_extended_while_operations_are_pending() {
         assert_eq!(run_phase(12_000..12_010, 9_000, 15_000), (18_500, RecoveryVerdict::Met));
     }
 
     #[test]
-    fn drill_phase_ends_once_recovery_target_is_missed() {
+    fn drill_is_not_extended_once_recovery_target_is_missed() {
         assert_eq!(run_phase(6_000..9_500, 800, 2_000), (13_500, RecoveryVerdict::Breached));
         assert_eq!(run_phase(6_000..99_000, 800, 15_000), (21_000, RecoveryVerdict::Breached));
     }
 
     #[test]
-    fn drill_verdict_includes_operations_at_end_of_planned_phase() {
+    fn outage_just_before_end_of_drill_counts_towards_verdict() {
         assert_eq!(run_phase(12_980..13_000, 800, 2_000), (13_500, RecoveryVerdict::Breached));
     }
 
     #[test]
-    fn drill_phase_extension_is_capped_for_long_recovery_targets() {
+    fn recovery_drill_overtime_is_capped_even_for_long_rto() {
         assert_eq!(
             run_phase(6_000..99_000, 800, 3_600_000),
             (13_000 + OVERTIME_MAX_US / MS, RecoveryVerdict::Unproven)

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn reliability_bound_matches_published_tables() {
+    fn recovery_success_rate_lower_bound_matches_reference_values() {
         assert!((reliability_lower_bound(29) - 90.2).abs() < 0.1 && (reliability_lower_bound(59) - 95.0).abs() < 0.1);
         assert!((reliability_lower_bound(299) - 99.0).abs() < 0.1);
     }

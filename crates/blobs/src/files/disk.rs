@@ -321,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_disk_reserve_is_a_tenth_within_bounds() {
+    fn reserved_disk_space_defaults_to_ten_percent_within_bounds() {
         assert_eq!([2 << 30, 10 << 30, 100 << 30].map(default_reserve), [1 << 30, 2 << 30, 10 << 30]);
     }
 }

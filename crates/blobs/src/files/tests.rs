@@ -75,7 +75,7 @@ fn check_store_contract(files: &dyn Files) {
 }
 
 #[test]
-fn disk_store_respects_reserve_and_removes_temp_files() {
+fn disk_blob_store_removes_unfinished_files_on_restart() {
     let data = tempfile::tempdir().unwrap();
     let folder = data.path().join("recordings");
     let temp_file_count = || std::fs::read_dir(folder.join("incoming")).unwrap().count();
@@ -110,7 +110,7 @@ fn memory_store_keeps_only_synced_files_after_crash() {
 }
 
 #[test]
-fn counting_store_reports_only_external_changes_as_drift() {
+fn blob_usage_tracking_detects_files_added_or_removed_externally() {
     let memory = MemoryFiles::new(Arc::new(FixedClock));
     put(&memory, blob_name(1, 1), b"one", true);
     let counted = CountingFiles::new(Arc::new(memory.clone()));
@@ -127,7 +127,7 @@ fn counting_store_reports_only_external_changes_as_drift() {
 }
 
 #[test]
-fn blob_stub_has_original_size_and_can_be_replaced() {
+fn blob_stub_reports_size_of_original_file() {
     let folder = tempfile::tempdir().unwrap();
     let stores: [Arc<dyn Files>; 2] =
         [Arc::new(DiskFiles::open(folder.path(), Some(0)).unwrap()), Arc::new(MemoryFiles::new(Arc::new(FixedClock)))];

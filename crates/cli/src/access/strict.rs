@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn strict_mode_description_shows_cluster_setting_and_delegations() {
+    fn strict_mode_status_shows_origin_approvers_and_delegation() {
         let mode: StrictView = crate::sample::from_partial(json!({"tenant": "acme", "strict": true, "set_up": true,
             "approvers": ["ann", "bob"], "values_delegated_until_ms": 3_600_000}));
         assert_eq!(

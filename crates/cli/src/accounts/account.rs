@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn role_row_shows_tables_source_and_withheld_reason() {
+    fn role_list_shows_scope_origin_and_reason_for_suspension() {
         let tables = Some(vec!["contacts:name,city".to_owned(), "calls".to_owned()]);
         let clerk = HeldRole { role: "clerk".into(), tables, access: Some(7), withheld: Some("no nda".into()) };
         assert_eq!(role_row(&clerk), ["clerk", "contacts:name,city calls", "access 7", "no nda"]);

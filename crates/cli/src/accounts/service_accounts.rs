@@ -180,7 +180,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn service_account_list_shows_needed_secrets_and_withheld_roles() {
+    fn service_account_list_shows_accounts_that_need_attention() {
         let account = json!({"name": "acme-app", "needs_new_secret": true, "withheld": ["agent: it is unbound"]});
         let listed = format_list(&[crate::sample::from_partial(account)]);
         let (table, withheld) = listed.split_once("Withheld roles").unwrap();
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn service_account_changes_omit_reviewed_flag_when_false() {
+    fn service_account_update_request_omits_reviewed_flag_when_false() {
         assert!(json!(ServiceAccountChanges::default()).get("reviewed").is_none());
         assert_eq!(json!(ServiceAccountChanges { reviewed: true, ..Default::default() })["reviewed"], true);
     }

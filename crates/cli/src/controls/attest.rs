@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn evidence_csv_expands_multi_value_cells_and_reports_error_lines() {
+    fn evidence_csv_expands_multi_value_cells_into_separate_entries() {
         let folder = tempfile::tempdir().unwrap();
         let read = |rows: &str| {
             std::fs::write(folder.path().join("e.csv"), format!("\u{feff}Kind;ID;topic;passed;dated;file\r\n{rows}"))

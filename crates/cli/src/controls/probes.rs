@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn probe_summary_explains_and_counts_unsuccessful_probes() {
+    fn probe_summary_shows_details_only_for_unsuccessful_probes() {
         let result = |name: &str, state| ProbeResult {
             name: name.into(),
             tries: "It.".into(),

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subject_readers_command_fails_if_region_was_not_searched() {
+    fn data_subject_access_report_fails_if_region_is_unreachable() {
         let unreachable = UnsearchedLog { region: "us".into(), reason: "it does not respond".into(), until_ms: None };
         assert!(ensure_complete(&[unreachable]).unwrap_err().to_string().contains("region us: it does not respond"));
         assert!(ensure_complete(&[]).is_ok());

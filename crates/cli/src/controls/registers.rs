@@ -372,7 +372,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn register_put_keeps_omitted_values_of_open_entry() {
+    fn updating_compliance_register_entry_keeps_omitted_fields() {
         let field = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let put = || PutArgs {
             entry: EntryArgs { kind: "policy".into(), id: "p".into() },

@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn site_review_sign_command_keeps_millisecond_precision() {
+    fn suggested_site_review_command_keeps_millisecond_precision() {
         let site = "fra1".to_owned();
         let hash = "ab".to_owned();
         let reconciliation =

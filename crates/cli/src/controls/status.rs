@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn measure_list_shows_class_reason_and_next_step() {
+    fn compliance_status_shows_reason_and_next_step_for_unmet_control() {
         let listed = format_measures(&assessment());
         assert_eq!(
             listed.lines().skip(1).collect::<Vec<_>>(),
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn measure_detail_distinguishes_attestation_from_enforcement() {
+    fn compliance_control_details_distinguish_attestation_from_enforcement() {
         let measure = assessment().measures.remove(0);
         let explained = format_detail(&MeasureDetail { tenant: None, sample: false, measure, probes: Vec::new() });
         assert!(explained.contains("missing: attestation, not enforcement: site/fire [SAMPLE]"), "{explained}");

@@ -309,7 +309,7 @@ fn format_list(response: RecordList) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn record_filter_in_other_query_syntax_gets_hint() {
+    fn record_filter_in_unsupported_syntax_produces_hint() {
         for filter in [r#"tags:["vip"]"#, "name = [bob]", "secs > null", "tags:True", r#"name = "A*r""#] {
             assert!(super::filter_hint(filter).is_some(), "{filter}");
         }

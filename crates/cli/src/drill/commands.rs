@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failed_command_stops_fault_injection_but_not_healing() {
+    async fn failed_command_stops_fault_injection_but_not_cleanup() {
         let folder = tempfile::tempdir().unwrap();
         let timeout = Duration::from_secs(30);
         let file = folder.path().join("done");

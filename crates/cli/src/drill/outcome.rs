@@ -154,12 +154,12 @@ mod tests {
     }
 
     #[test]
-    fn drill_verdict_is_unproven_if_first_write_is_lost() {
+    fn drill_is_inconclusive_if_first_write_is_lost() {
         assert_eq!(judge_sample("abcd", 60_000, true).verdict, RecoveryVerdict::Unproven);
     }
 
     #[test]
-    fn drill_without_visible_effect_is_void_unless_writes_are_lost() {
+    fn drill_without_visible_disruption_does_not_pass() {
         assert_eq!(
             [judge_sample("", 0, false).verdict, judge_sample("d", 0, false).verdict],
             [RecoveryVerdict::Void, RecoveryVerdict::Breached]

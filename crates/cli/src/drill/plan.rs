@@ -149,7 +149,7 @@ mod tests {
     const EXAMPLE: &str = include_str!("../../../../deploy/drills/plan.toml");
 
     #[test]
-    fn example_drill_plan_covers_all_disruptions_with_deletion_opt_in() {
+    fn example_drill_plan_deletes_data_only_on_request() {
         let plan = DrillPlan::parse(EXAMPLE).unwrap();
         assert_eq!(Vec::from_iter(plan.drill.iter().map(|drill| drill.disruption)), Disruption::ALL);
         let deletes = |names: &[String]| {

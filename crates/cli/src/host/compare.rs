@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn region_comparison_requires_equal_hashes_after_same_changes() {
+    fn regions_with_same_changes_must_have_equal_hashes() {
         assert_eq!(compare_copies(&copies(&[("eu", 3, "a", true), ("us", 3, "a", true)])), PartitionComparison::Equal);
         let different = compare_copies(&copies(&[("eu", 3, "a", true), ("us", 3, "b", true), ("ap", 3, "a", true)]));
         assert_eq!(different, PartitionComparison::Different(["ap", "eu", "us"].map(str::to_owned).into()));

@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn on_call_table_shows_sole_member_until_further_notice() {
+    fn on_call_table_shows_no_shift_end_for_sole_member() {
         let schedules =
             serde_json::json!({"schedules": [{"schedule": "primary", "login": "sam", "until_ms": null, "next": null}]});
         let output = format_on_call(crate::sample::from_partial(schedules));

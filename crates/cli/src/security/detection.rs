@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn detection_status_output_shows_every_shard_anomaly() {
+    fn detection_status_output_shows_problems_of_each_shard() {
         let response = serde_json::json!({
             "region": "eu", "node": "eu-1",
             "rules": {"set": "0011223344", "rules": 2, "correlations": 1},

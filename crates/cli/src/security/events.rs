@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hunt_reads_rule_subfolders_only_with_nested_option() {
+    fn threat_hunt_loads_rules_from_subfolders_only_on_request() {
         let folder = tempfile::tempdir().unwrap();
         let inside = folder.path().join("linux/auditd");
         std::fs::create_dir_all(&inside).unwrap();

@@ -193,7 +193,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn entity_names_are_summarised_and_sparse_table_drops_empty_columns() {
+    fn long_entity_list_is_shortened_to_first_names_and_count() {
         let first = |name: &str| json!({"entity": name, "events": 2});
         let entities = [
             json!({"kind": "user", "count": 14, "first": [first("user:root"), first("user:ann")], "others": true}),
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn event_without_message_shows_privileges_and_resource() {
+    fn event_summary_falls_back_to_privileges_and_resource() {
         let granted = json!({"resource": "users/sam", "fields": {"privileges": ["soc", "auditor"]}});
         assert_eq!(event_message(&granted), "soc, auditor: users/sam");
         assert_eq!(event_message(&json!({"message": "m", "resource": "r"})), "m");

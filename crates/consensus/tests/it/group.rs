@@ -40,7 +40,7 @@ async fn proposal_fails_on_follower_or_with_oversized_command() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wait_log_applied_covers_acknowledged_writes() {
+async fn replicas_have_all_acknowledged_writes_after_read_barrier() {
     let cluster = TestCluster::with_three_nodes(3).await;
     for number in 0..20 {
         let applied = cluster.write(format!("{number}")).await;
@@ -183,7 +183,7 @@ async fn interrupted_snapshot_is_resent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn learner_receives_fresh_snapshot_and_leader_reports_progress() {
+async fn leader_reports_progress_of_snapshot_transfer_to_learner() {
     let mut cluster = TestCluster::new(15);
     cluster.bootstrap(&[1, 2, 3]).await;
     for number in 0..60 {
@@ -234,7 +234,7 @@ async fn leader_after_snapshot(cluster: &TestCluster) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leadership_returns_to_snapshot_sender() {
+async fn leader_deposed_during_snapshot_transfer_regains_leadership() {
     let (cluster, first) = start_slow_snapshot().await;
     let others: Vec<u64> = (1..=3).filter(|number| *number != first).collect();
     cluster.network.partition(&[node(first)], &[node(others[0]), node(others[1])]);
@@ -257,7 +257,7 @@ async fn snapshot_completes_after_sender_crash_or_leadership_transfer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_that_cannot_receive_is_replaced() {
+async fn leader_that_cannot_receive_messages_is_replaced() {
     for seed in 30..35 {
         let cluster = TestCluster::with_three_nodes(seed).await;
         cluster.write("before").await;

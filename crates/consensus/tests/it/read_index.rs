@@ -96,7 +96,7 @@ fn cut_off(cluster: &TestCluster, leader: u64, others: &[u64]) {
 
 // Invariant (order): Unequal timeouts give no stale read.
 #[tokio::test(start_paused = true)]
-async fn leader_honours_shorter_follower_leases() {
+async fn leader_lease_is_limited_by_shorter_follower_timeouts() {
     let (mut cluster, leader, others) = slow_cluster().await;
     restart(&mut cluster, &others).await;
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -108,7 +108,7 @@ async fn leader_honours_shorter_follower_leases() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn granted_lease_survives_restart_with_shorter_timeouts() {
+async fn follower_honours_leader_lease_after_restart_with_shorter_timeouts() {
     let (mut cluster, leader, others) = slow_cluster().await;
     cut_off(&cluster, leader, &others);
     restart(&mut cluster, &others).await;

@@ -18,7 +18,7 @@ async fn assert_no_leader_is_elected(cluster: &TestCluster) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deleted_replica_votes_only_after_catching_up() {
+async fn recreated_replica_votes_only_after_catching_up() {
     let mut cluster = TestCluster::with_three_nodes(1).await;
     cluster.write("first").await;
     let written = cluster.assert_converged().await;

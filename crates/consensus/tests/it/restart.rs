@@ -39,7 +39,7 @@ async fn synced_commits_are_reapplied_after_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_commit_position_is_persisted_within_two_heartbeats() {
+async fn idle_group_persists_commit_index_within_two_heartbeats() {
     let delay = Duration::from_millis(2 * Timing::default().heartbeat_ms + 10);
     for number in 1..=3 {
         assert!(

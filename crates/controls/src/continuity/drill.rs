@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn drill_with_void_or_failed_run_does_not_pass() {
+    fn drill_passes_only_if_every_run_passes() {
         assert!(edited_report(|_| {}).is_passed());
         for verdict in ["void", "unproven", "breached"] {
             assert!(!edited_report(|report| report["runs"][0]["verdict"] = verdict.into()).is_passed(), "{verdict}");

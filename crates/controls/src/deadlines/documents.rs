@@ -159,7 +159,7 @@ mod tests {
     use model::register::{EntryContent, Evidence};
 
     #[test]
-    fn erasure_request_suggests_find_then_erase_then_close() {
+    fn erasure_request_reminder_suggests_next_command() {
         let command = |steps: &[&str]| {
             let content =
                 EntryContent { fields: [("right".to_owned(), "erasure".to_owned())].into(), ..EntryContent::default() };

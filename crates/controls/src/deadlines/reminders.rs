@@ -226,7 +226,7 @@ mod tests {
     use model::{Tenant, TenantId};
 
     #[test]
-    fn deadline_reminders_are_grouped_by_stage_and_skip_probe_tenant() {
+    fn deadline_reminders_are_grouped_by_urgency() {
         let mut control = ControlState::default();
         let mut register = Register::default();
         let id = TenantId::new(5);

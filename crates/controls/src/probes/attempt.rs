@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn error_response_does_not_pass_probe_check_for_absent_text() {
+    fn leak_probe_is_inconclusive_on_error_response() {
         let step = ProbeStep { lacks: Some("card".into()), contains: Some("number".into()), ..ProbeStep::default() };
         assert_eq!(check_state(&step, 200, "number"), Passed);
         assert_eq!(check_state(&step, 200, "number card"), Failed);

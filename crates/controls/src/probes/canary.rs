@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partly_unencrypted_canary_file_is_rejected() {
+    fn encryption_check_rejects_file_containing_known_plaintext() {
         let plain = STANDARD.decode(content()).unwrap();
         assert!(check_encrypted(&plain[7..107]).is_err());
         assert_eq!(check_encrypted(&plain.iter().map(|byte| !byte).collect::<Vec<u8>>()), Ok(()));

@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn access_policy_checks_require_cio_or_cto_and_attestations() {
+    fn access_policy_compliance_check_fails_if_no_cio_or_cto_is_appointed() {
         let mut control = ControlState::default();
         assert_eq!(
             [check_access_policy(&control, ACME, 0).state, check_attestation(&control, ACME, "nda", 0).state],

@@ -316,7 +316,7 @@ mod tests {
     use model::{Field, FieldId, FieldKind, MergeRule, Table, TableId};
 
     #[test]
-    fn stale_data_categories_after_table_swap_are_reported() {
+    fn compliance_check_reports_classified_field_lost_in_table_swap() {
         let detail = |classified: &str| {
             let pan = Field { id: FieldId::new(1), name: "pan".into(), kind: FieldKind::Text, merge: MergeRule::Lww };
             let calls = Table { id: TableId::new(2), name: "calls".into(), fields: vec![pan], version: 2 };

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn register_entries_and_evidence_become_due_before_they_expire() {
+    fn compliance_evidence_is_listed_for_renewal_before_it_expires() {
         let mut register = Register::default();
         register.insert(test_entry("device", 100, "patches", &[0, 10]));
         register.insert(test_entry(ENQUIRY, 1, ANSWER, &[0]));
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn evidence_expiry_is_capped_by_current_maximum_age_of_topic() {
+    fn evidence_expiry_is_capped_by_maximum_age_for_its_type() {
         let mut register = Register::default();
         register.insert(test_entry("device", 100, "encryption", &[0]));
         assert_eq!(due_items(&register, 6 * DAY_MS)[0].due_ms, 7 * DAY_MS);

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn user_cannot_clear_failed_evidence_of_own_device() {
+    fn own_attestation_does_not_override_failed_device_check() {
         let mut device = RegisterEntry::default();
         device.content.fields.insert("user".into(), "ann".into());
         let mut attest = |by: &str, is_passed| {

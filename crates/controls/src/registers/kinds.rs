@@ -175,7 +175,7 @@ mod tests {
     use model::register::kind;
 
     #[test]
-    fn register_kind_definitions_are_consistent() {
+    fn register_type_definitions_are_consistent() {
         assert!(all_kinds().is_sorted_by(|left, right| left.name < right.name));
         for kind in all_kinds() {
             assert!(!kind.about.is_empty(), "{}", kind.name);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn evidence_topics_named_in_code_exist_in_register_kinds() {
+    fn evidence_types_used_in_code_are_defined() {
         let device_topics = DEVICE_TOPICS.map(|topic| (kind::DEVICE, topic));
         for (kind, topic) in device_topics.into_iter().chain([(ENQUIRY, ANSWER), (SERVER, SCAN)]) {
             assert_eq!(find_kind(kind).unwrap().topic(topic).unwrap().name, topic);

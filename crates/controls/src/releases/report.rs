@@ -40,7 +40,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn release_test_reports_with_failures_are_rejected() {
+    fn test_report_parser_rejects_reports_with_failed_tests() {
         let ok = "test result: ok. 12 passed; 0 failed; 1 ignored\r\n";
         assert_eq!(count_passed_tests(&ok.repeat(2)), Ok(24));
         assert_eq!(count_passed_tests("test result: FAILED. 3 passed; 2 failed").unwrap_err(), "2 tests have failed");

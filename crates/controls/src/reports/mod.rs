@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn report_period_defaults_to_last_quarter_and_excludes_future() {
+    fn report_period_never_extends_into_future() {
         let now_ms = 2 * DEFAULT_PERIOD_MS;
         assert_eq!(resolve_period(None, None, now_ms).ok(), Some(DEFAULT_PERIOD_MS + 1..now_ms + 1));
         assert_eq!(resolve_period(Some(5), Some(3 * DEFAULT_PERIOD_MS), now_ms).ok(), Some(5..now_ms + 1));

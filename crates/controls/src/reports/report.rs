@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn html_report_shows_unassessed_time_as_one_row() {
+    fn compliance_report_shows_shared_assessment_gap_as_one_row() {
         let mut data = sample_data("Doors lock.");
         let gap = MeasureGap { detail: "site: no evidence of `fire`".into(), ..data.gaps[0].clone() };
         let unassessed_gap = |id: &str| MeasureGap { id: id.into(), detail: NOT_ASSESSED.into(), ..gap.clone() };

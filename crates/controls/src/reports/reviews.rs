@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn consecutive_overdue_reminders_count_as_one_missed_review() {
+    fn consecutive_overdue_reminders_are_reported_as_one_missed_review() {
         let mut reminders = OverduePeriods::default();
         for (day, is_open) in [(1, false), (2, false), (3, false), (20, false), (21, true)] {
             reminders.add((Some("acme".into()), Some("access/1".into()), Some("late".into())), day * DAY_MS, is_open);

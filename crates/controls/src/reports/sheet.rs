@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn report_csv_marks_rows_of_sample_company() {
+    fn csv_report_labels_rows_that_contain_sample_data() {
         let rows = || vec![vec!["1".to_owned()]];
         assert_eq!(render_csv(&["a"], rows(), false), "\u{feff}\"a\"\r\n\"1\"\r\n");
         assert_eq!(

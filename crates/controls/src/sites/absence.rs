@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn account_counts_as_absent_only_while_it_was_disabled() {
+    fn account_history_tells_whether_it_was_disabled_at_given_time() {
         let mut absences = Absences::default();
         absences.start_period("ann", 10);
         absences.end_period("ann", 20);

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn past_grant_state_is_derived_from_workflow_steps_and_expiry() {
+    fn grant_state_at_past_time_is_derived_from_its_history() {
         use GrantState::{Active, Ended, NotYet};
         let resumed = grant_with_steps(&[
             (WorkflowAction::Request, 1),

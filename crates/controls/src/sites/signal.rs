@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn badge_source_and_event_api_yield_same_badge_swipe() {
+    fn badge_swipe_is_parsed_identically_from_badge_reader_and_api() {
         let mut event = json!({"time_ms": AT_MS, "site": "fra1", "badge": "17", "door": "D1", "outcome": "denied"});
         let site = "fra1".to_owned();
         let badge = Some("17".to_owned());

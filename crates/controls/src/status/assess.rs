@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vulnerability_scan_check_uses_shorter_age_limit_and_advises_import() {
+    fn vulnerability_scan_check_displays_effective_maximum_scan_age() {
         let check = PLAN
             .checks
             .iter()

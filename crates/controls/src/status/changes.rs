@@ -215,14 +215,14 @@ mod tests {
     }
 
     #[test]
-    fn measure_that_never_passed_is_not_reported_as_broken() {
+    fn compliance_measure_that_never_passed_is_not_a_regression() {
         assert!(uniform_snapshot(CheckState::Failed).broken_since(&AssessmentSnapshot::default()).is_empty());
         assert!(uniform_snapshot(CheckState::Failed).broken_since(&uniform_snapshot(CheckState::Missing)).is_empty());
         assert!(uniform_snapshot(CheckState::Failed).rows_since(&uniform_snapshot(CheckState::Failed), 1).is_empty());
     }
 
     #[test]
-    fn measure_failing_for_one_tenant_is_reported_unless_excepted() {
+    fn measure_failing_for_one_tenant_is_reported_unless_risk_is_accepted() {
         let index = PLAN.measures.iter().position(|planned| planned.measure.id == "tom-6.5").unwrap();
         let slot = PLAN.checks.iter().position(|item| item.key == "condition.access-log-review").unwrap();
         let before = uniform_snapshot(CheckState::Passed);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn new_tenant_failures_are_reported_only_after_setup_grace_period() {
+    fn new_tenant_compliance_failures_are_reported_after_grace_period() {
         let slot = PLAN.checks.iter().position(|item| item.key == "condition.access-log-review").unwrap();
         let with_new_tenant = |age_ms: u64| {
             let mut snapshot = uniform_snapshot(CheckState::Passed);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_policy_breaks_measure_but_pending_acknowledgement_does_not() {
+    fn unacknowledged_policy_is_not_reported_as_compliance_regression() {
         let breaks = |slot: usize| {
             let mut after = uniform_snapshot(CheckState::Passed);
             for scope in [HistoryScope::Shared, ACME] {
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn only_probe_failures_are_reported_during_cluster_setup() {
+    fn failed_document_checks_are_not_reported_during_cluster_setup() {
         let breaks = |key: &str, is_in_set_up: bool| {
             let slot = PLAN.checks.iter().position(|item| item.key.starts_with(key)).unwrap();
             let mut after = uniform_snapshot(CheckState::Passed);

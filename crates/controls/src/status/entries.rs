@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn register_check_fails_on_failed_evidence_or_expired_entry() {
+    fn compliance_check_fails_on_failed_inspection_or_expired_register_entry() {
         assert_eq!(check_state(site_entry(Evidence { is_passed: false, ..inspection() }), "eu", 5_000), Failed);
         let mut expired = site_entry(inspection());
         expired.content.expires_ms = Some(1_010);

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn aggregated_outcome_names_worst_tenants_only_in_private_detail() {
+    fn public_check_summary_omits_names_of_failing_tenants() {
         let mut aggregate = OutcomeAggregate::default();
         for name in ["a", "b", "c"] {
             aggregate.add(name, &Finding::missing("old").into());
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_outcome_aggregate_reports_missing_evidence() {
+    fn compliance_check_without_results_reports_missing_evidence() {
         assert_eq!(OutcomeAggregate::default().finish("tenants", "none").state, CheckState::Missing);
     }
 }

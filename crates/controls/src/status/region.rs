@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn restore_check_requires_recent_successful_test_restore() {
+    fn backup_compliance_check_requires_recent_successful_test_restore() {
         let report = |outcome| TestRestoreReport {
             cluster: "main".into(),
             region: "eu".into(),

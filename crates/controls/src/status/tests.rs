@@ -46,7 +46,7 @@ fn catalogue_has_134_measures_in_order() {
 }
 
 #[test]
-fn measures_have_texts_owner_and_iso_controls() {
+fn every_compliance_measure_has_complete_metadata() {
     let is_control = |id: &String| {
         ANNEX_A.iter().any(|(clause, count)| (1..=*count).any(|number| *id == format!("A.{clause}.{number}")))
     };
@@ -62,7 +62,7 @@ fn measures_have_texts_owner_and_iso_controls() {
 }
 
 #[test]
-fn enforced_measures_have_checks_beyond_attestations() {
+fn enforced_compliance_measures_need_more_than_manual_attestation() {
     for measure in each_measure() {
         let is_attested_only = measure.checks.iter().all(|check| matches!(check, MeasureCheck::Register { .. }));
         assert!(!measure.checks.is_empty(), "{}", measure.id);
@@ -71,7 +71,7 @@ fn enforced_measures_have_checks_beyond_attestations() {
 }
 
 #[test]
-fn evidence_topics_expire_no_later_than_their_measures() {
+fn compliance_evidence_lifetime_is_within_limit_of_each_measure() {
     for measure in each_measure() {
         for check in &measure.checks {
             if let MeasureCheck::Register { register, topic: Some(topic), .. } = check {
@@ -83,7 +83,7 @@ fn evidence_topics_expire_no_later_than_their_measures() {
 }
 
 #[test]
-fn defined_conditions_equal_those_used_by_catalogue() {
+fn conditions_used_by_measure_catalogue_match_those_defined() {
     let defined: Vec<&str> = ALL_CONDITIONS.into_iter().flatten().map(|condition| condition.name).collect();
     let used = each_check().filter_map(|check| match check {
         MeasureCheck::Condition { condition } => Some(condition.as_str()),
@@ -93,7 +93,7 @@ fn defined_conditions_equal_those_used_by_catalogue() {
 }
 
 #[test]
-fn defined_probes_equal_those_used_by_catalogue() {
+fn measure_catalogue_uses_exactly_the_defined_probes() {
     let defined: Vec<&str> = probes::all_probes().iter().map(|probe| probe.name.as_str()).collect();
     let used = each_check().filter_map(|check| match check {
         MeasureCheck::Probe { probe } => Some(probe.as_str()),
@@ -103,7 +103,7 @@ fn defined_probes_equal_those_used_by_catalogue() {
 }
 
 #[test]
-fn register_checks_refer_to_existing_fields_and_topics() {
+fn compliance_checks_refer_only_to_existing_register_fields() {
     for check in each_check() {
         let MeasureCheck::Register { register, only, topic, of_tenants, .. } = check else { continue };
         let kind = kinds::find_kind(register).unwrap_or_else(|| panic!("there is no such kind: {check:?}"));

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn removed_node_check_requires_destroyed_key_or_disk() {
+    fn compliance_check_requires_key_destruction_for_removed_nodes() {
         let state = |destruction, now_ms| {
             let mut topology = four_nodes();
             let former = FormerNode { name: "n9".into(), region: "eu".into(), removed_ms: 0, destruction };

@@ -520,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn correlation_entry_row_encoding_is_stable() {
+    fn correlation_window_entry_encoding_is_stable() {
         assert_encoding(&entry_row(None), &format!("0100{ENTRY_HEX}"));
         assert_encoding(&entry_row(Some(EntryValue::Text("x".into()))), &format!("0101000178{ENTRY_HEX}"));
         assert_encoding(&entry_row(Some(EntryValue::Number(-3))), &format!("01010105{ENTRY_HEX}"));

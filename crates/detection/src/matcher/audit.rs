@@ -327,7 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn audit_key_lookup_agrees_with_key_table() {
+    fn every_audit_field_name_resolves_to_its_index() {
         let indexes: Vec<usize> = KEYS.iter().filter_map(|key| key_index(key)).collect();
         assert_eq!(indexes, (0..KEYS.len()).collect::<Vec<_>>());
     }

@@ -75,7 +75,7 @@ proptest! {
 }
 
 #[test]
-fn event_owner_overrides_tenant_field_in_matcher_and_normaliser() {
+fn rules_match_actual_tenant_not_tenant_claimed_in_event() {
     let rule = |number: usize, detection: &str| {
         format!("title: t{number}\nlogsource: {{}}\ndetection: {{s: {detection}, condition: s}}\n---\n")
     };
@@ -151,7 +151,7 @@ fn matcher_treats_duplicate_json_keys_like_normaliser() {
 }
 
 #[test]
-fn matcher_treats_lists_in_scalar_fields_like_normaliser() {
+fn matching_raw_and_parsed_events_agrees_on_unexpected_json_types() {
     let rule = |source: &str, field: &str| {
         let rule = json!({"title": format!("{source} {field}"), "logsource": {source: "s"}, "detection": {"s": {format!("{field}|exists"): true}, "condition": "s"}});
         format!("{rule}\n---\n")

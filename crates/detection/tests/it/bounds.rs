@@ -43,7 +43,7 @@ fn has_coverage_alert(effects: &[Effect]) -> bool {
 }
 
 #[test]
-fn pending_entry_limit_applies_to_events_with_equal_timestamps() {
+fn events_with_equal_timestamps_count_towards_buffer_limit() {
     let rules = rules_with(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 100000}"]);
     let mut detector = Detector::new(rules, DetectorOptions::default());
     let effects = process_events(&mut detector, (0..66_000).map(|n| event(n, 0, "a", "ann")));
@@ -52,7 +52,7 @@ fn pending_entry_limit_applies_to_events_with_equal_timestamps() {
 }
 
 #[test]
-fn exceeding_pending_limit_loses_only_older_events_arriving_afterwards() {
+fn large_count_correlation_stays_exact_for_in_order_events() {
     let rules = rules_with(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 70000}"]);
     let mut detector = Detector::new(rules, DetectorOptions::default());
     assert_eq!(process_events(&mut detector, (0..69_999).map(|n| event(n, n / 10, "a", "ann"))), []);
@@ -85,7 +85,7 @@ fn high_rate_of_read_events_keeps_detector_state_small() {
 }
 
 #[test]
-fn value_count_still_counts_late_events_after_compaction() {
+fn distinct_value_count_includes_late_events_after_compaction() {
     let rules = rules_with(&["type: value_count, rules: a, timespan: 2s, condition: {field: user, gte: 4}"]);
     // `u0` pauses for longer than the timespan, so that only the second of the late events makes four.
     let user = |n: u64| format!("u{}", if (5_000..9_000).contains(&n) { 1 + n % 2 } else { n % 3 });
@@ -124,7 +124,7 @@ fn detector_drops_idle_streams_after_30_days() {
 }
 
 #[test]
-fn backtest_of_ordered_events_stays_exact_beyond_state_limits() {
+fn backtest_of_ordered_events_is_exact_despite_small_state_limits() {
     let rules = rules_with(&["type: event_count, rules: a, group-by: user, timespan: 5m, condition: {gte: 3}"]);
     let alerts = |minutes: &[u64]| {
         let mut run = BacktestRun::with_options(
@@ -149,7 +149,7 @@ fn backtest_of_ordered_events_stays_exact_beyond_state_limits() {
 }
 
 #[test]
-fn late_event_reprocessing_needs_only_correlation_input_rules() {
+fn late_event_reprocessing_runs_only_rules_that_feed_the_correlation() {
     let (pack, _) = load_dir(&support::pack_path());
     let (group, events) = Default::default();
     let span =
@@ -208,7 +208,7 @@ fn long_correlation_values_are_truncated_but_stay_distinct() {
 }
 
 #[test]
-fn state_rows_of_nested_correlations_stay_small() {
+fn persisted_state_of_nested_correlations_stays_small() {
     let rules = rules_with(&[
         "type: event_count, rules: a, group-by: user, timespan: 60s, condition: {gte: 1000}",
         "type: event_count, rules: x0, group-by: user, timespan: 60s, condition: {gte: 2}, generate: true",

@@ -59,7 +59,7 @@ fn built_in_rule_gets_prefix_when_user_rule_takes_its_name() {
 }
 
 #[test]
-fn filter_applies_to_user_rule_unless_name_has_builtin_prefix() {
+fn sigma_filter_prefers_user_rule_over_built_in_rule_of_same_name() {
     for (target, expected) in [("act", ["", "acts"]), ("builtin.act", ["act", ""])] {
         let rules = load(&[("ours.yml", &[rule_yaml("act", "bob"), filter_yaml("acts", target)])]);
         assert_eq!([alerting_rules(&rules, "bob"), alerting_rules(&rules, "ann")], expected, "{target}");
@@ -90,7 +90,7 @@ fn each_built_in_rule_file_loads_on_its_own() {
 }
 
 #[test]
-fn user_filters_and_correlations_include_split_off_built_in_rules() {
+fn user_references_to_built_in_rule_also_cover_its_variants() {
     let ssh = vec![("ssh.yml".to_owned(), std::fs::read_to_string(pack_path().join("linux-ssh.yml")).unwrap())];
     let exception = filter_yaml("ours", "ssh_connection_failed").replace("holdfast", "linux");
     let user_files = [exception, count_yaml("failures", "ssh_connection_failed")].join("---\n");

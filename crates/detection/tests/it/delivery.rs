@@ -220,7 +220,7 @@ proptest! {
 }
 
 #[test]
-fn delivery_order_comparison_detects_deliberately_injected_bugs() {
+fn event_order_property_test_detects_injected_bugs() {
     for bug in [
         PlantedBug::EarlyWatermark,
         PlantedBug::StateLost,
@@ -241,7 +241,7 @@ fn delivery_order_comparison_detects_deliberately_injected_bugs() {
 
 /// A group whose only stream is idle advances with the clock, but not beyond the correlations that feed it.
 #[test]
-fn group_with_idle_stream_waits_for_input_correlations() {
+fn nested_correlation_tolerates_delayed_events_on_idle_stream() {
     let cases = [
         (0, 0, 0, 1, 0, 0),
         (0, 0, 0, 0, 262_462, 0),

@@ -476,14 +476,14 @@ fn late_event_still_matches_single_event_rules() {
 }
 
 #[test]
-fn external_events_cannot_claim_platform_product() {
+fn external_events_cannot_pose_as_holdfast_audit_events() {
     let body = json!({"product": "holdfast", "service": "audit", "api.operation": "role.grant"}).to_string();
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position: None, bytes: body.into() };
     assert_eq!(events::normalise::normalise(&raw).unwrap_err().reason.label(), "bad_field");
 }
 
 #[test]
-fn replayed_log_has_its_own_watermark() {
+fn replayed_old_log_raises_alert_despite_newer_live_events() {
     let (rules, _) = load_dir(&pack_path());
     let line = |sequence: u64, time: &str, host: &str| {
         let text = format!("<38>1 {time} {host} sshd 1 - - Failed password for root from 203.0.113.9 port 4 ssh2");

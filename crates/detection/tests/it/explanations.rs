@@ -97,7 +97,7 @@ fn explain_one(body: &str, actions: &[(u64, &str, &str)]) -> CorrelationExplanat
 }
 
 #[test]
-fn correlation_explanation_shows_closest_result_per_group() {
+fn correlation_explanation_shows_how_close_each_group_came_to_firing() {
     let actions =
         [(0, "a", "ann"), (10, "a", "ann"), (20, "b", "bob"), (200, "a", "bob"), (210, "b", "bob"), (300, "a", "")];
     let explanation =

@@ -51,7 +51,7 @@ fn correlation_uses_default_value_for_missing_group_field() {
 }
 
 #[test]
-fn correlation_baseline_survives_restarts_and_appears_in_alert_title() {
+fn correlation_baseline_survives_restarts() {
     let rules = std::sync::Arc::new(load_rules(
         "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: call}, condition: s}\n---\ntitle: Cost\n\
          correlation: {type: value_sum, rules: [a], group-by: [user], timespan: 1h, condition: {field: cost, gte: 10, times_usual: 3}}",
@@ -144,7 +144,7 @@ fn baseline_correlation_warns_of_late_event_in_closed_window() {
 }
 
 #[test]
-fn overlap_correlation_warns_when_needed_intervals_were_evicted() {
+fn overlap_correlation_warns_when_eviction_may_hide_an_alert() {
     let call = |start_s: u64, end_s| (end_s, end_s, json!({"start": crate::support::NOW_MS + start_s * 1_000}));
     let calls =
         |last_start_s| (0..300).map(move |index| call(index * 10, index * 10 + 5)).chain([call(last_start_s, 3_100)]);

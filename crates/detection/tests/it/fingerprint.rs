@@ -71,7 +71,7 @@ fn rule_set_content_hash_changes_with_every_relevant_setting() {
 }
 
 #[test]
-fn cosmetic_rule_edits_keep_fingerprint_and_content_hash() {
+fn cosmetic_edits_do_not_change_rule_set_fingerprint() {
     let original = load(RULES, PIPELINE, PACKS);
     for changed in [
         load(&format!("# A comment.\n{RULES}"), PIPELINE, PACKS),

@@ -316,7 +316,7 @@ fn sigma_filter_accepts_original_or_mapped_field_names() {
 }
 
 #[test]
-fn generate_or_alerts_flag_lets_correlation_inputs_raise_alerts() {
+fn rules_used_by_correlations_raise_alerts_only_on_opt_in() {
     let rule = |extra_keys: &str| {
         format!("title: r\nname: r\nlogsource: {{}}\n{extra_keys}detection: {{s: {{x: 1}}, condition: s}}\n---\n")
     };
@@ -347,7 +347,7 @@ fn generate_or_alerts_flag_lets_correlation_inputs_raise_alerts() {
 }
 
 #[test]
-fn extended_condition_must_use_all_listed_rules() {
+fn correlation_condition_must_use_all_listed_rules() {
     let rule = |name: &str| {
         format!("title: {name}\nname: {name}\nlogsource: {{}}\ndetection: {{s: {{x: {name}}}, condition: s}}\n---\n")
     };

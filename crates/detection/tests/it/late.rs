@@ -61,7 +61,7 @@ fn late_event_is_correlated_directly_while_window_is_open() {
 }
 
 #[test]
-fn event_older_than_finalised_correlation_state_is_reprocessed() {
+fn event_too_late_for_live_correlation_is_reprocessed() {
     for (correlation, expected) in [
         (COUNT_OF_THREE, 1),
         ("type: event_count, condition: {eq: 3}", 1),
@@ -105,7 +105,7 @@ fn event_older_than_finalised_correlation_state_is_reprocessed() {
 }
 
 #[test]
-fn reprocessing_alerts_only_for_affected_group_and_dependent_correlations() {
+fn reprocessing_raises_only_alerts_affected_by_late_event() {
     let mut text = "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: a}, condition: s}\n".to_owned();
     for (name, input, group) in
         [("x", "a", "user"), ("other", "a", "user"), ("above", "x", "user"), ("host", "a", "host")]
@@ -136,7 +136,7 @@ fn reprocessing_alerts_only_for_affected_group_and_dependent_correlations() {
 }
 
 #[test]
-fn future_event_timestamps_are_clamped_and_alert_is_flagged() {
+fn future_event_timestamps_are_clamped() {
     let mut detector = Detector::new(rules_with(COUNT_OF_THREE), options());
     let ahead = |n: u64| plain_event(n, NOW_MS + 3_600_000, json!({"kind": "a", "user": "ann"}));
     let (alerts, _) = process_events(&mut detector, &[ahead(0), ahead(1), ahead(2)]);
@@ -194,7 +194,7 @@ fn detector_with_backlog_does_not_close_windows_early() {
 }
 
 #[test]
-fn delayed_event_for_expired_group_key_is_reprocessed() {
+fn late_event_is_correlated_after_its_correlation_state_expired() {
     // Two of three events arrive, then the forwarder is offline for seven minutes, then the third arrives, which
     // happened one second after the second.
     let events = [host_event("h", 0, (0, 0, "a", "ann")), host_event("h", 1, (1, 1, "a", "ann"))];
@@ -217,7 +217,7 @@ fn delayed_event_for_expired_group_key_is_reprocessed() {
 }
 
 #[test]
-fn events_of_lagging_and_live_hosts_are_correlated() {
+fn events_are_correlated_across_hosts_with_different_delays() {
     let mut detector = Detector::new(rules_with("type: temporal"), options());
     // The relay of host b is two minutes behind, and the detector has learned this delay.
     let events = [
@@ -239,7 +239,7 @@ fn events_of_lagging_and_live_hosts_are_correlated() {
 }
 
 #[test]
-fn old_event_from_new_host_is_reprocessed() {
+fn late_event_from_new_host_is_correlated_by_reprocessing() {
     for correlation in ["type: temporal", "type: event_count, condition: {gte: 2}"] {
         let rules = rules_with(correlation);
         let mut detector = Detector::new(rules.clone(), options());
@@ -305,7 +305,7 @@ fn stalled_or_lagging_stream_does_not_block_other_streams() {
 }
 
 #[test]
-fn windows_of_evicted_stream_are_closed_by_clock() {
+fn correlation_windows_still_close_after_stream_is_evicted() {
     let mut detector = Detector::new(rules_with("type: event_count, condition: {lt: 3}"), options());
     let mut effects = Vec::new();
     detector.step(0, Input::Event(host_event("first", 0, (0, 0, "a", "ann"))), &mut effects);
@@ -322,7 +322,7 @@ fn windows_of_evicted_stream_are_closed_by_clock() {
 }
 
 #[test]
-fn late_event_before_burst_supersedes_alert() {
+fn late_event_that_extends_burst_replaces_earlier_alert() {
     let rules = rules_with(COUNT_OF_THREE);
     let mut detector = Detector::new(rules.clone(), options());
     let events = [

@@ -170,7 +170,7 @@ fn closed_correlation_windows_are_input_to_nested_correlations() {
 }
 
 #[test]
-fn nested_correlation_counts_each_window_even_with_shared_events() {
+fn nested_correlation_counts_separate_matches_that_share_events() {
     let text = "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: a}, condition: s}\n---\n\
         title: b\nname: b\nlogsource: {}\ndetection: {s: {kind: b}, condition: s}\n---\n\
         title: few\nname: few\ncorrelation: {type: event_count, rules: a, group-by: user, timespan: 60s, condition: {lt: 3}}\n---\n\

@@ -139,7 +139,7 @@ fn rule_pack_completeness_check_detects_injected_omissions() {
 }
 
 #[test]
-fn built_in_pack_has_required_rules_and_expected_experimental_ones() {
+fn built_in_pack_contains_all_required_rules() {
     let (rules, _) = load_dir(&pack_path());
     let alerting = alerting_headers(&rules);
     for id in REQUIRED_RULES {

@@ -317,7 +317,7 @@ fn sharding_does_not_change_alerts_of_tenant_rules() {
 }
 
 #[test]
-fn rule_subset_for_tenant_raises_exactly_that_tenants_alerts() {
+fn running_only_one_tenants_rules_gives_same_alerts_for_that_tenant() {
     let tenant_rules = "title: Twice\nname: twice\ncorrelation: {type: event_count, rules: [denied], group-by: [actor.user.name], timespan: 5m, condition: {gte: 2}}\n---\n\
         title: f\nlogsource: {product: holdfast}\nfilter:\n  rules: [viewed]\n  s: {actor.user.name: bob}\n  condition: s\n";
     let toml =

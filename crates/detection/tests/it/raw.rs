@@ -143,7 +143,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn detector_gives_same_effects_for_raw_and_parsed_events(
+    fn detector_gives_same_output_for_raw_and_parsed_events(
         rules in proptest::collection::vec(random::rule(), 1..6),
         events in proptest::collection::vec(raw_event(), 1..40),
     ) {
@@ -175,7 +175,7 @@ fn oversized_event_is_rejected_by_detector_and_normaliser() {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn real_windows_events_give_same_effects_raw_and_parsed() {
+fn real_windows_events_give_same_detections_raw_and_parsed() {
     let archive = unpack_archive("sigma/sigmahq-rules.tar.gz");
     let (rules, _) = load_tree(&archive.path().join("rules"), &Pipeline::default());
     let lines = decompress("load/otrf_win_20k_mixed.ndjson.gz");

@@ -135,7 +135,7 @@ proptest! {
 }
 
 #[test]
-fn cross_region_correlation_exports_only_match_records() {
+fn cross_region_correlation_does_not_export_full_events() {
     let events: Vec<Event> = (0..3).map(|n| event(n, n * 1_000, 1, true)).collect();
     let (records, raised) = run_region(rules().across_regions(), &events);
     assert_eq!(raised, BTreeSet::from(["here".to_owned()]), "local correlations still raise alerts");
@@ -152,7 +152,7 @@ fn cross_region_correlation_exports_only_match_records() {
 }
 
 #[test]
-fn audit_event_about_sent_match_record_causes_no_further_record() {
+fn auditing_cross_region_export_does_not_cause_export_loop() {
     let text = "title: Any\nname: any\nlogsource: {product: holdfast}\ndetection: {s: {api.operation: '*'}, condition: s}\n\
                ---\ntitle: Many\nname: many\nacross_regions: true\n\
                correlation: {type: event_count, rules: [any], timespan: 1m, condition: {gte: 2}}\n";
@@ -163,7 +163,7 @@ fn audit_event_about_sent_match_record_causes_no_further_record() {
 }
 
 #[test]
-fn across_regions_is_allowed_only_for_platform_correlations() {
+fn only_platform_correlation_rules_may_span_regions() {
     let rule =
         "title: A\nname: a\nacross_regions: true\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
     let (_, errors) = load_texts(vec![("a.yml".to_owned(), rule.to_owned())]);

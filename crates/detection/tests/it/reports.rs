@@ -177,7 +177,7 @@ fn coverage_report_uses_current_mitre_technique_ids() {
 }
 
 #[test]
-fn backtest_reports_numbers_of_matching_and_rejected_events() {
+fn backtest_counts_matching_and_rejected_events() {
     let rules = load_rules(SHELL);
     let body = |user: &str| raw_json(&json!({"product": "p", "Image": "\\sh", "User": user, "time": NOW_MS}));
     let bad = RawEvent { bytes: "{".into(), ..body("root") };
@@ -187,7 +187,7 @@ fn backtest_reports_numbers_of_matching_and_rejected_events() {
 }
 
 #[test]
-fn sigma_pipeline_applies_mappings_placeholders_conditions_and_rule_failures() {
+fn sigma_pipeline_transformations_are_applied_to_rules() {
     let text = "name: mine\nvars: {admins: [ann, bob]}\ntransformations:\n  - {type: value_placeholders}\n  - type: field_name_mapping\n    \
                 mapping: {User: [actor.user.name, user.name], Image: process.file.path}\n    rule_conditions: [{type: logsource, product: p}]\n  \
                 - {type: add_condition, conditions: {tenant: acme}}\n  - {type: drop_detection_item, fields: [Noise]}\n  \

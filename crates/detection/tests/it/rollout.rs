@@ -68,7 +68,7 @@ impl RolloutFixture {
 }
 
 #[test]
-fn rollout_promotes_and_finalises_rule_set_within_alert_forecast() {
+fn new_rules_are_activated_when_alert_volume_is_as_expected() {
     let mut fixture = new_fixture();
     let old = fixture.old;
     let new = fixture.new;
@@ -110,7 +110,7 @@ fn promoted_rule_set_is_rolled_back_on_excess_alerts_or_failure() {
 }
 
 #[test]
-fn rollout_alert_limit_is_forecast_multiplied_by_factor() {
+fn rule_rollout_tolerates_alerts_up_to_multiple_of_forecast() {
     let forecast = Forecast::new(240, 24 * HOUR_MS);
     let allowed = (3.0 * forecast.at_most_per_day / 24.0 * 2.0).ceil() as u64;
     for (alerts, is_accepted) in [(allowed, true), (allowed + 1, false)] {
@@ -122,7 +122,7 @@ fn rollout_alert_limit_is_forecast_multiplied_by_factor() {
 }
 
 #[test]
-fn rule_set_stays_in_shadow_mode_until_forecast_arrives() {
+fn new_rules_stay_in_shadow_mode_until_alert_forecast_arrives() {
     for (expected, is_accepted) in [(24_000, true), (10, false)] {
         let mut fixture = new_fixture();
         let old = fixture.old;
@@ -145,7 +145,7 @@ fn rule_set_stays_in_shadow_mode_until_forecast_arrives() {
 }
 
 #[test]
-fn rollout_ignores_second_forecast_for_same_rule_set() {
+fn rollout_ignores_second_alert_forecast_for_same_rules() {
     let mut fixture = new_fixture();
     fixture.propose(0, fixture.new, 10);
     assert_eq!(fixture.step(1, forecast(fixture.new, 1_000_000)), []);
@@ -200,7 +200,7 @@ fn rollout_discards_invalid_replaced_or_cancelled_rule_sets() {
 }
 
 #[test]
-fn proposing_previous_rule_set_aborts_rollout_in_any_phase() {
+fn reverting_to_previous_rules_aborts_or_rolls_back_rollout() {
     let mut fixture = new_fixture();
     fixture.propose(0, fixture.new, 10);
     let discarded = Effect::Discard { set: fixture.new, reason: AbortReason::Reverted };
@@ -253,7 +253,7 @@ fn shadow_mode_and_backtest_count_same_alerts() {
 proptest! {
     // Invariant (detection): New rules go live only after their alerts were predicted.
     #[test]
-    fn rollout_keeps_one_active_set_and_promotes_only_after_forecast(
+    fn rollout_never_activates_rules_before_alert_forecast_arrives(
         inputs in proptest::collection::vec((0_u8..8, 0_u64..3 * HOUR_MS, 0_u64..400), 0..60)
     ) {
         let sets: Vec<RuleSetId> = ["login", "denied", "logout"].iter().map(|action| rules_matching(action).fingerprint()).collect();

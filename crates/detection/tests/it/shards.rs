@@ -130,7 +130,7 @@ proptest! {
 }
 
 #[test]
-fn alert_that_is_superseded_then_raised_again_remains_valid() {
+fn out_of_order_events_give_same_nested_correlation_alerts() {
     let correlations =
         [(false, vec![0]), (false, vec![2]), (true, vec![2, 1]), (false, vec![0]), (false, vec![4, 3, 1])];
     let rules = load(rules_yaml(2, &correlations));

@@ -133,7 +133,7 @@ fn run_steps(steps: &[EventStep], restarts: bool, corrupt: impl Fn(&mut BTreeMap
 }
 
 #[test]
-fn restart_comparison_detects_loss_of_pending_entry_rows() {
+fn losing_buffered_events_on_restart_changes_detector_output() {
     // Three events of one kind, with a restart after the second. The lossy run drops the rows of events that wait for
     // the watermark.
     let step = |kind, restart| EventStep {
@@ -159,7 +159,7 @@ proptest! {
 
     /// A restart drops the cached counts of pending entries, so they are counted from the beginning.
     #[test]
-    fn cached_burst_counts_equal_counts_recomputed_after_restart(parts in proptest::collection::vec(event_steps(), 4)) {
+    fn restart_does_not_change_alerts_for_bursts_of_events(parts in proptest::collection::vec(event_steps(), 4)) {
         let dense = |step: EventStep| EventStep {
             kind: step.kind / 3,
             user: 0,
@@ -196,7 +196,7 @@ fn detector_restore_drops_state_only_for_changed_rules() {
 }
 
 #[test]
-fn damaged_state_row_loses_one_key_and_raises_coverage_alert() {
+fn detector_restores_with_warning_alert_when_state_row_is_corrupt() {
     let mut detector = Detector::new(rules(), options());
     for n in 0..4 {
         let fields = json!({"kind": "k0", "user": format!("u{}", n % 2), "value": n});
@@ -273,7 +273,7 @@ fn assert_reload_equals_restart(steps: &[EventStep]) {
 }
 
 #[test]
-fn reload_and_restart_agree_when_late_event_completes_window() {
+fn rule_reload_and_restart_handle_late_event_identically() {
     let steps = [
         (2, 0, 0, 0, 0, 0),
         (1, 0, 0, 0, 379, 0),

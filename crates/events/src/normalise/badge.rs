@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn denied_badge_maps_to_failure_with_location() {
+    fn denied_badge_swipe_is_normalised_as_failure() {
         let line = br#"{"time_ms":9,"badge":"00-12","person":"ann","person_kind":"visitor","door":"D4","site":"Berlin",
             "region":"eu","direction":"in","outcome":"denied","reason":"expired","other":{"floor":"3"}}"#;
         let draft = to_draft(line).unwrap();

@@ -60,7 +60,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn json_container_names_include_empty_objects_and_lists() {
+    fn empty_json_objects_and_lists_count_as_existing_fields() {
         let event = json!({"a": {"b": [], "c": [{"d": {}}]}, "e": {}, "f.g": 1, "h": null, "i": [[1]]});
         let names = names_in_object(event.as_object().unwrap());
         assert_eq!(names.iter().collect::<Vec<_>>(), ["a", "a.b", "a.c", "a.c.d", "e", "i"]);

@@ -103,7 +103,7 @@ mod tests {
             let _ = normalise(&RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: bytes.into() });
         }
         #[test]
-        fn arbitrary_login_program_messages_always_normalise(program in "(sshd|su|sudo|sshd\\(pam_unix\\))", message in "\\PC*") {
+        fn normalising_arbitrary_sshd_su_and_sudo_messages_never_fails(program in "(sshd|su|sudo|sshd\\(pam_unix\\))", message in "\\PC*") {
             let line = format!("Jun 14 15:16:01 combo {program}[1]: {message}");
             let source = SourceKind::Syslog;
             let raw = RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: line.into() };

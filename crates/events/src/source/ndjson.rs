@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn json_event_containing_list_is_not_split() {
+    fn json_event_with_array_field_is_parsed_as_one_event() {
         for event in [
             r#"{"items":[{"sku":1},{"sku":2}],"order":7}"#,
             r#"{"kind":"Event","level":"Metadata","objectRefs":[{"a":1}]}"#,

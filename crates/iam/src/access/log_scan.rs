@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn finished_log_review_scan_picks_up_late_entry() {
+    fn repeated_audit_log_review_includes_entry_appended_late() {
         let log = GeneratedLog::new(|index| (if index == 205 { 7 } else { index * ENTRY_INTERVAL_MS }, 0));
         let mut scan = ReviewScan::new(selection("acme", 0..190));
         assert_eq!(total_count(&scan_to_end(&mut scan, &log, 200)), 190);
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn log_review_finds_late_entries_without_stored_position() {
+    fn log_review_finds_late_entries_when_last_reviewed_index_is_unknown() {
         let busy = GeneratedLog::new(|index| if index == 50_005 { (7, 1) } else { (index * ENTRY_INTERVAL_MS, 0) });
         let quiet = GeneratedLog::new(|index| (index * ENTRY_INTERVAL_MS, u64::from(index == 19_990)));
         for (log, size) in [(busy, 60_000), (quiet, 20_000)] {
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn log_review_scan_stops_early_at_too_many_items() {
+    fn log_review_scan_stops_early_when_item_limit_is_exceeded() {
         let log = GeneratedLog::new(|index| (index * ENTRY_INTERVAL_MS, index / 2));
         let progress = scan_to_end(&mut ReviewScan::new(selection("acme", 0..SIZE)), &log, SIZE);
         assert_eq!(progress.signable_until_ms, Some(1_000 * ENTRY_INTERVAL_MS));

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_log_review_proposes_longest_signable_period() {
+    fn log_review_with_too_many_items_suggests_shorter_period() {
         // 7 is coprime to 5,000, so each user comes once, out of order.
         let events: Vec<_> = (0..5_000).map(|n| n * 7 % 5_000).map(|user| failed_login(user, 100 + user)).collect();
         let full_period = summarise(LogKind::FailedLogins, None, 0..10_000, &events);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn entry_outside_review_period_counts_unless_another_review_covers_it() {
+    fn late_audit_entry_is_included_in_current_log_review() {
         let mut summary = ReviewSummary { future_cutoff_ms: 90, ..summarise(LogKind::FailedLogins, None, 10..20, &[]) };
         let entries = [(1, false), (2, true), (20, true), (91, true)];
         let deferred =
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn millisecond_with_too_many_items_gets_own_review_period() {
+    fn log_review_period_is_never_split_below_one_millisecond() {
         let events: Vec<_> = (0..600).map(|user| failed_login(user, 40)).collect();
         let signable_end = |period| summarise(LogKind::FailedLogins, None, period, &events).signable_until_ms();
         assert_eq!([signable_end(0..99), signable_end(0..40), signable_end(40..99)], [Some(40), None, Some(41)]);

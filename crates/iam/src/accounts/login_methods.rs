@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn oidc_config_warns_of_unsafe_claims_and_shared_tenants() {
+    fn oidc_config_that_allows_impersonation_causes_warning() {
         let warning_count = |providers: &[[&str; 3]]| {
             let section = |[tenant, issuer, claim]: &[&str; 3]| {
                 let section =

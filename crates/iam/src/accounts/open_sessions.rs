@@ -173,7 +173,7 @@ mod tests {
     use identity::password::PasswordHash;
 
     #[test]
-    fn lagging_node_ends_no_session_before_expiry() {
+    fn node_with_stale_account_data_does_not_end_session_early() {
         let mut control = ControlState::default();
         let user = UserId::new(1);
         let tenant = TenantId::PLATFORM;

@@ -188,7 +188,7 @@ fn access_request_violating_policy_is_rejected() {
 }
 
 #[test]
-fn access_grant_requires_identity_attestation() {
+fn granting_access_requires_verified_identity_of_user() {
     let mut fixture = WorkflowFixture { attestations: BTreeSet::new(), ..WorkflowFixture::new() };
     let mut grant = fixture.submit_request("readers");
     fixture.perform(&mut grant, SUPERIOR, WorkflowAction::Approve).unwrap();
@@ -203,7 +203,7 @@ fn access_grant_requires_identity_attestation() {
 }
 
 #[test]
-fn automatic_group_skips_approval_and_deputy_approves_only_during_term() {
+fn deputy_can_approve_access_only_while_standing_in() {
     let mut fixture = WorkflowFixture::new();
     let harmless = fixture.submit_request("harmless");
     assert_eq!((harmless.stage, harmless.steps[1].actor), (WorkflowStage::Granted(NOW_MS), None));
@@ -216,7 +216,7 @@ fn automatic_group_skips_approval_and_deputy_approves_only_during_term() {
 }
 
 #[test]
-fn emergency_access_expires_early_and_needs_review() {
+fn emergency_access_must_be_reviewed_even_after_it_expires() {
     let fixture = WorkflowFixture::new();
     let mut refused = AccessGrant::new(7, TenantId::new(5), JOINER, request_for("readers"));
     assert!(matches!(
@@ -233,7 +233,7 @@ fn emergency_access_expires_early_and_needs_review() {
 }
 
 #[test]
-fn grant_is_reviewed_quarterly_and_revocable_by_requester() {
+fn access_review_is_due_one_quarter_after_previous_review() {
     let mut fixture = WorkflowFixture::new();
     let mut grant = fixture.submit_request("harmless");
     assert_eq!(grant.review_due_ms(NOW_MS), Some(NOW_MS + REVIEW_INTERVAL_MS));
@@ -260,7 +260,7 @@ fn approvers_cannot_act_on_draft_access_request() {
 }
 
 #[test]
-fn resuming_suspended_access_needs_group_owner_and_attestations() {
+fn only_group_owner_can_resume_suspended_access() {
     let mut fixture = WorkflowFixture::new();
     let mut grant = fixture.submit_request("harmless");
     fixture.perform(&mut grant, SUPERIOR, WorkflowAction::Suspend).unwrap();

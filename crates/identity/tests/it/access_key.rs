@@ -88,7 +88,7 @@ impl KeyFixture {
 }
 
 #[test]
-fn personal_access_key_is_invalid_once_session_or_signing_key_ends() {
+fn personal_access_key_is_valid_only_while_its_session_is() {
     let (token, id) = KeyFixture::new().log_in(true);
     let changed = Account { epoch: 4, ..KeyFixture::new().account };
     for (fixture, expected_code) in [
@@ -128,7 +128,7 @@ fn legacy_unencrypted_access_key_id_is_accepted() {
 }
 
 #[test]
-fn access_key_secret_depends_on_claims_and_purpose() {
+fn access_key_secret_differs_by_session_and_purpose() {
     let fixture = KeyFixture::new();
     let [with_factor, without_factor] = [true, false].map(|second_factor| fixture.log_in(second_factor).1);
     assert_eq!(fixture.secret(&without_factor, SecretPurpose::S3), None);

@@ -55,7 +55,7 @@ fn id_token_needs_valid_claims_and_signature() {
 }
 
 #[test]
-fn entra_id_domain_claim_verifies_email() {
+fn entra_id_email_is_trusted_only_if_domain_is_verified() {
     let token_with_edov = |claim_value: Value| {
         sign_and_verify("EdDSA", 1, "email", &json!({"email_verified": null, "xms_edov": claim_value})).unwrap()
     };

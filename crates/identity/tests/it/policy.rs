@@ -106,7 +106,7 @@ fn field_limited_grants_combine_by_union() {
 }
 
 #[test]
-fn cedar_policy_naming_user_tenant_or_table_is_rejected() {
+fn cedar_policy_with_hard_coded_user_tenant_or_table_is_rejected() {
     check_policy_text(&[ROLE_POLICIES, FENCE_POLICIES].concat()).unwrap();
     let literal = |text: &str, expected: &str| match check_policy_text(text) {
         Err(PolicyError::Literal { policy, literal }) => {
@@ -143,7 +143,7 @@ fn invalid_cedar_policy_error_has_line_and_reason() {
 }
 
 #[test]
-fn each_deny_policy_blocks_a_request_no_other_blocks() {
+fn no_built_in_deny_policy_is_redundant() {
     let account_with_role = |tenant, role| test_account(tenant, vec![Grant::unrestricted(role)]);
     let tables = Some(BTreeMap::from([(TableId::new(1), Some([FieldId::new(1)].into()))]));
     let masked = test_account(5, vec![Grant { tables, ..Grant::unrestricted(Role::Agent) }]);
@@ -234,7 +234,7 @@ proptest! {
 
     // Invariant (access): Cached permissions equal the decisions of the policy.
     #[test]
-    fn cached_permissions_match_cedar_and_respect_deny_policies(account in any_account(), second_factor in any::<bool>()) {
+    fn cached_permissions_match_cedar_decisions(account in any_account(), second_factor in any::<bool>()) {
         let subject = Subject::new(&account, second_factor);
         let capability = Capability::new(&POLICY, subject);
         for (action, resource) in Action::ALL.iter().flat_map(|action| every_resource().map(|resource| (*action, resource))) {
@@ -283,7 +283,7 @@ fn deeply_nested_policy_is_rejected() {
 }
 
 #[test]
-fn only_equivalent_subjects_share_cached_permissions() {
+fn permission_cache_is_shared_only_by_users_with_equivalent_roles() {
     let account_with_role = |tenant, role| test_account(tenant, vec![Grant::unrestricted(role)]);
     let first = Capability::new(&POLICY, Subject::new(&account_with_role(5, Role::Agent), true));
     let narrow = Grant { tables: Some([(TableId::new(1), None)].into()), ..Grant::unrestricted(Role::Agent) };

@@ -173,7 +173,7 @@ fn editing_group_never_widens_approved_role() {
 }
 
 #[test]
-fn non_administrator_roles_need_attestations() {
+fn non_admin_roles_are_inactive_without_required_nda() {
     let mut fixture = RightsFixture::new(&[Role::TenantAdmin, Role::Reader], vec![unrestricted_role(Role::Auditor)]);
     fixture.policy.required_attestations = ["nda".to_owned()].into();
     let missing = Some(WithheldReason::MissingAttestation("nda".into()));
@@ -186,7 +186,7 @@ fn non_administrator_roles_need_attestations() {
 }
 
 #[test]
-fn separation_of_duties_covers_custom_and_wider_roles() {
+fn separation_of_duties_applies_to_roles_with_overlapping_permissions() {
     let mut fixture = RightsFixture::new(&[Role::Auditor], vec![clerk()]);
     for separated_role in ["agent", "clerk", "reader"] {
         fixture.set_separation(separated_role, "auditor");
@@ -202,7 +202,7 @@ fn separation_of_duties_covers_custom_and_wider_roles() {
 }
 
 #[test]
-fn separation_of_duties_keeps_administrator_role_and_includes_withheld_roles() {
+fn administrator_role_wins_separation_of_duties_conflict() {
     let mut fixture = RightsFixture::new(&[Role::Agent, Role::TenantAdmin], Vec::new());
     fixture.set_separation("agent", "tenant-admin");
     assert_eq!(fixture.effective_grants(), [Grant::unrestricted(Role::TenantAdmin)]);
@@ -232,7 +232,7 @@ fn strict_mode_withholds_unapproved_non_administrator_roles() {
 }
 
 #[test]
-fn service_account_in_strict_mode_needs_networks_and_attested_owner() {
+fn strict_mode_requires_ip_allowlist_and_owner_for_service_accounts() {
     let bound_to = |networks: &[&str]| {
         let networks = networks.iter().map(|network| network.parse().unwrap()).collect();
         Some(ServiceAccount { owner: UserId::new(1), expires_ms: u64::MAX, networks, secrets: Vec::new() })

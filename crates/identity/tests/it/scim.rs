@@ -38,7 +38,7 @@ fn scim_patch_accepts_vendor_dialects() {
 }
 
 #[test]
-fn scim_manager_patch_accepts_list_and_short_path() {
+fn scim_patch_accepts_alternative_syntax_for_manager() {
     let apply = |user: &DirectoryUser, operation: Value| user.apply_patch(&json!({"Operations": [operation]}));
     let sue = json!({"$ref": "https://node/scim/v2/Users/acme-sue", "value": "acme-sue"});
     for path in ["manager", MANAGER] {

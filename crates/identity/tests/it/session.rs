@@ -34,7 +34,7 @@ fn verify(keys: &SessionKeys, token: &str, account: &Account) -> Result<Session,
 
 // Invariant (sessions): A session works from its address only, until it expires.
 #[test]
-fn session_token_is_bound_to_address_and_expires() {
+fn session_token_is_bound_to_client_address_and_expires() {
     let keys = session_keys(&[1]);
     let carol = agent();
     let issued = keys.issue(&carol, client_address(), true, NOW_MS, HOUR_MS, crate::SESSION_ID);
@@ -127,7 +127,7 @@ fn consistency_token_is_bound_to_cluster_and_tenant() {
 }
 
 #[test]
-fn tenant_scope_requires_second_factor_and_completed_password_change() {
+fn admin_needs_second_factor_to_access_tenant() {
     let keys = session_keys(&[1]);
     let scope = |account: &Account, second_factor, tenant| {
         verify(&keys, &issue(&keys, account, second_factor), account).unwrap().scope(TenantId::new(tenant))
@@ -144,7 +144,7 @@ fn tenant_scope_requires_second_factor_and_completed_password_change() {
 proptest! {
     // Invariant (tenants): No session gets the scope of another tenant.
     #[test]
-    fn session_cannot_get_scope_of_other_tenant(own_tenant in any::<u64>(), other in any::<u64>(), role in 0..Role::ALL.len()) {
+    fn session_cannot_access_other_tenant(own_tenant in any::<u64>(), other in any::<u64>(), role in 0..Role::ALL.len()) {
         let keys = session_keys(&[1]);
         let account = test_account(own_tenant, vec![Grant::unrestricted(Role::ALL[role])]);
         let session = verify(&keys, &issue(&keys, &account, true), &account).unwrap();
@@ -191,7 +191,7 @@ struct DeserializableMarker;
 impl<T: serde::de::DeserializeOwned> AmbiguousIfDeserializable<DeserializableMarker> for T {}
 
 #[test]
-fn session_and_scope_cannot_be_deserialised() {
+fn verified_session_cannot_be_created_by_deserialisation() {
     <identity::Session as AmbiguousIfDeserializable<_>>::assert_unambiguous();
     <identity::TenantScope as AmbiguousIfDeserializable<_>>::assert_unambiguous();
 }

@@ -97,7 +97,7 @@ fn normal_year_of_system_logs_raises_only_low_severity_incidents() {
 }
 
 #[test]
-fn each_intrusion_opens_separate_serious_incident() {
+fn each_sample_intrusion_opens_its_own_high_severity_incident() {
     let day = PROVIDER.system_logs(MONDAY_S..MONDAY_S + DAY_S);
     let incidents = replay([day, scenarios::intrusions(MONDAY_S + 10 * 3_600)].concat());
     let serious: Vec<&Incident> = incidents.iter().filter(|incident| incident.severity >= Severity::High).collect();

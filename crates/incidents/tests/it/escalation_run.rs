@@ -169,7 +169,7 @@ fn policy_conditions_prevent_paging_for_old_or_low_risk_incidents() {
 }
 
 #[test]
-fn escalation_run_without_notifications_is_not_stored() {
+fn escalation_state_is_not_stored_when_nobody_is_notified() {
     let mut engine = engine(1);
     let id = open_incident(&mut engine);
     let update = advance(None, &EscalationConfig::default(), &escalation_state(&engine, id), NOW_MS);
@@ -177,7 +177,7 @@ fn escalation_run_without_notifications_is_not_stored() {
 }
 
 #[test]
-fn escalation_run_round_trips_through_json() {
+fn escalation_state_round_trips_through_json() {
     let mut engine = engine(1);
     let id = open_incident(&mut engine);
     let run = advance(None, &config(), &escalation_state(&engine, id), NOW_MS).run.unwrap();
@@ -186,7 +186,7 @@ fn escalation_run_round_trips_through_json() {
 }
 
 #[test]
-fn deadline_reminders_are_due_at_half_three_quarters_and_expiry() {
+fn reminders_are_due_at_50_75_and_100_percent_of_deadline() {
     let config = config();
     let mut engine = engine(1);
     let id = open_incident(&mut engine);
@@ -304,7 +304,7 @@ fn undelivered_notification_times_out_once() {
 const LEGACY_RUN_JSON: &str = r#"{"version":1,"incident":"01010101010101010101010101010101","cause":{"kind":"opened"},"begun_ms":5,"policy":"all","standing":"running","reached":null,"told":["person:ann"],"sent":[]}"#;
 
 #[test]
-fn escalation_run_stored_without_delivery_tracking_is_readable() {
+fn legacy_escalation_state_is_still_readable() {
     let run: EscalationRun = serde_json::from_str(LEGACY_RUN_JSON).unwrap();
     assert!(run.waiting.is_empty() && run.status == RunStatus::Running);
 }

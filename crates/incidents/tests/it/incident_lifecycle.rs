@@ -42,7 +42,7 @@ fn frequently_seen_entity_no_longer_groups_alerts() {
 }
 
 #[test]
-fn alerts_beyond_incident_limit_open_new_incident() {
+fn full_incident_overflows_into_new_incident() {
     let mut engine = IncidentEngine::new(EngineOptions::default());
     for number in 0..600u16 {
         let mut template = alert((number % 250) as u8, NOW_MS, Severity::Low, &[(User, "ann")]);
@@ -62,7 +62,7 @@ fn alerts_beyond_incident_limit_open_new_incident() {
 }
 
 #[test]
-fn placeholder_and_stop_listed_entities_never_group_alerts() {
+fn placeholder_and_ignored_entities_never_group_alerts() {
     let mut engine =
         IncidentEngine::new(EngineOptions { stop_list: [entity(User, "monitor")].into(), ..EngineOptions::default() });
     for (name, kind) in [("127.0.0.1", Address), ("-", User), ("monitor", User)] {
@@ -85,7 +85,7 @@ fn placeholder_and_stop_listed_entities_never_group_alerts() {
 }
 
 #[test]
-fn alert_matching_two_incidents_merges_them_unless_undone() {
+fn alert_matching_two_incidents_merges_them() {
     let mut engine = engine(1);
     let pair = |user: &'static str, address: &'static str| [(User, user), (Address, address)];
     let (a, _) =
@@ -111,7 +111,7 @@ fn alert_matching_two_incidents_merges_them_unless_undone() {
 }
 
 #[test]
-fn manually_rated_incidents_are_not_auto_merged() {
+fn incidents_with_manual_severity_or_priority_are_not_auto_merged() {
     let severity = IncidentCommand::SetSeverity { to: Some(Severity::Critical) };
     for rating in [severity, IncidentCommand::SetPriority { to: Some(Priority::High) }] {
         let mut engine = engine(1);
@@ -217,7 +217,7 @@ fn invalid_incident_status_transitions_are_refused() {
 }
 
 #[test]
-fn continued_burst_reopens_closed_incident() {
+fn closed_incident_reopens_when_its_alert_gets_new_events() {
     let mut engine = engine(1);
     let id = raise_alert(&mut engine, 1, Severity::Low, "ann");
     let alert = *engine.get(id).unwrap().alerts.keys().next().unwrap();
@@ -283,7 +283,7 @@ fn incident_mute_stops_paging_but_risk_still_accumulates() {
 }
 
 #[test]
-fn risk_reflects_saturation_decay_criticality_and_tactics() {
+fn incident_risk_score_follows_weighting_rules() {
     let score = |alerts: &[detection::Alert], weights: &RiskWeights, now_ms: u64| {
         let mut engine = engine(1);
         let last =
@@ -335,7 +335,7 @@ fn incident_severity_and_priority_are_independent() {
 }
 
 #[test]
-fn only_more_severe_alert_restarts_alarm() {
+fn acknowledged_incident_escalates_again_only_when_severity_rises() {
     let mut engine = engine(1);
     let id = raise_alert(&mut engine, 1, Severity::Medium, "ann");
     run_command(&mut engine, NOW_MS + 1_500, id, IncidentCommand::Acknowledge).unwrap();
@@ -395,7 +395,7 @@ fn eviction_drops_closed_incidents_and_keeps_open_ones() {
 }
 
 #[test]
-fn incident_accepts_large_alert_but_refuses_oversized_comment() {
+fn incident_changes_stay_within_size_limit() {
     let mut engine = engine(1);
     let long = "\u{1f}\"ö".repeat(100);
     let entities = (0..60).map(|n| Entity { kind: User, name: format!("{n}{long}").into() }).collect();
@@ -463,7 +463,7 @@ fn extend_burst(engine: &mut IncidentEngine, alert: detection::AlertId, count: u
 }
 
 #[test]
-fn continued_burst_reopens_resolved_incident() {
+fn new_events_of_existing_alert_reopen_resolved_incident() {
     let mut engine = engine(1);
     let first = alert(1, NOW_MS, Severity::High, &[(User, "ann")]);
     let id = step(&mut engine, NOW_MS, IncidentInput::Alert(first.clone())).0.id;
@@ -477,7 +477,7 @@ fn continued_burst_reopens_resolved_incident() {
 }
 
 #[test]
-fn raising_severity_manually_restarts_alarm() {
+fn raising_severity_manually_restarts_paging() {
     let mut engine = engine(1);
     let id = raise_alert(&mut engine, 1, Severity::Low, "ann");
     run_command(&mut engine, NOW_MS + 2_000, id, IncidentCommand::Acknowledge).unwrap();
@@ -511,7 +511,7 @@ fn closing_incident_appends_to_existing_post_mortem() {
 }
 
 #[test]
-fn incident_with_full_history_can_be_acknowledged_and_closed() {
+fn incident_at_history_size_limit_can_still_be_acknowledged_and_closed() {
     let mut engine = engine(1);
     let first = alert(1, NOW_MS, Severity::High, &[(User, "ann")]);
     let id = step(&mut engine, NOW_MS, IncidentInput::Alert(first.clone())).0.id;
@@ -534,7 +534,7 @@ fn incident_with_full_history_can_be_acknowledged_and_closed() {
 
 // Invariant (incidents): A clock that is ahead does not suppress pages.
 #[test]
-fn clock_running_ahead_does_not_postpone_incident_alarm() {
+fn clock_skew_does_not_postpone_incident_escalation() {
     let mut skewed = engine(1);
     let year_ms = 365 * 24 * HOUR_MS;
     let (incident, opened) =
@@ -551,7 +551,7 @@ fn clock_running_ahead_does_not_postpone_incident_alarm() {
 }
 
 #[test]
-fn alert_grouping_stop_list_can_be_changed_at_runtime() {
+fn entities_excluded_from_alert_grouping_can_change_at_runtime() {
     let mut engine = engine(1);
     engine.set_join_options([entity(User, "ann")].into(), HOUR_MS);
     assert_ne!(raise_alert(&mut engine, 1, Severity::Low, "ann"), raise_alert(&mut engine, 2, Severity::Low, "ann"));
@@ -560,7 +560,7 @@ fn alert_grouping_stop_list_can_be_changed_at_runtime() {
 }
 
 #[test]
-fn undoing_split_of_closed_part_leaves_original_incident_open() {
+fn undoing_incident_split_does_not_inherit_closed_status() {
     let mut engine = engine(1);
     let original = raise_alert(&mut engine, 1, Severity::High, "ann");
     let merged = raise_alert(&mut engine, 2, Severity::Low, "bob");

@@ -166,7 +166,7 @@ proptest! {
     }
 
     #[test]
-    fn restored_incident_engine_equals_index_built_from_same_changes(actions in any_actions()) {
+    fn replaying_incident_changes_rebuilds_identical_incidents(actions in any_actions()) {
         let single_region: Vec<_> = actions.into_iter().map(|(_, after_ms, action)| (0, after_ms, action)).collect();
         let produced = run_actions(single_region);
         let mut restored = engine(1);
@@ -277,7 +277,7 @@ fn alert_added_concurrently_with_closing_reopens_incident() {
 }
 
 #[test]
-fn alert_added_to_invalidated_split_moves_to_original_incident() {
+fn concurrent_incident_close_undoes_split_without_losing_alerts() {
     let mut region_1 = engine(1);
     let mut region_2 = engine(2);
     let (ann, first) =

@@ -38,14 +38,14 @@ fn phone_extensions_and_private_addresses_group_alerts_only_within_tenant() {
 }
 
 #[test]
-fn shared_phone_number_groups_callback_but_not_unrelated_agents() {
+fn phone_number_does_not_group_alerts_of_different_users() {
     let number = (Number, "+2165550103");
     assert_eq!(group_indexes(alerts_with(&[&[(User, "100"), number], &[(User, "101"), number]])), [0, 1]);
     assert_eq!(group_indexes(alerts_with(&[&[number], &[(User, "101"), number]])), [0, 0]);
 }
 
 #[test]
-fn later_alerts_of_accounts_granted_together_open_separate_incidents() {
+fn alerts_about_two_users_are_not_grouped_through_common_grantor() {
     let root = (User, "root");
     let ann = (User, "ann");
     let bob = (User, "bob");
@@ -58,7 +58,7 @@ fn later_alerts_of_accounts_granted_together_open_separate_incidents() {
 }
 
 #[test]
-fn shared_tenant_and_node_alone_do_not_group_alerts() {
+fn alerts_with_only_tenant_and_node_in_common_are_not_grouped() {
     let acme = (Tenant, "acme");
     let node = (Node, "eu-1");
     assert_eq!(group_indexes(alerts_with(&[&[acme, node, (User, "ann")], &[acme, node], &[acme, node]])), [0, 1, 2]);

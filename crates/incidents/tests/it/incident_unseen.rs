@@ -34,7 +34,7 @@ fn same_login_on_unrelated_hosts_does_not_group_alerts() {
 }
 
 #[test]
-fn new_attacker_or_target_restarts_paging_of_silenced_incident() {
+fn new_attacker_or_target_resumes_paging_for_muted_incident() {
     for (address, host) in [("203.0.113.1", "billing"), ("203.0.113.2", "test")] {
         for silencer in [IncidentCommand::Acknowledge, IncidentCommand::Mute { until_ms: NOW_MS + HOUR_MS }] {
             let (mut engine, first) = silenced_incident(silencer);
@@ -49,7 +49,7 @@ fn new_attacker_or_target_restarts_paging_of_silenced_incident() {
 }
 
 #[test]
-fn critical_burst_reaching_new_host_restarts_paging() {
+fn critical_alert_spreading_to_new_host_restarts_paging() {
     let (mut engine, first) = silenced_incident(IncidentCommand::Acknowledge);
     let alert = *first.alerts.keys().next().unwrap();
     for (count, host, expected) in [(2, "test", false), (3, "billing", true)] {
@@ -60,7 +60,7 @@ fn critical_burst_reaching_new_host_restarts_paging() {
 }
 
 #[test]
-fn high_severity_burst_restarts_paging_only_for_new_host() {
+fn high_severity_alert_pages_again_for_new_host_but_not_new_user() {
     let (mut engine, _) = silenced_incident(IncidentCommand::Acknowledge);
     let burst = login_alert(2, High, "203.0.113.1", "test");
     let alert = burst.id;
@@ -98,7 +98,7 @@ fn is_muted(mute: &Mute, alert: Alert) -> bool {
 }
 
 #[test]
-fn muting_user_covers_serious_alerts_only_on_known_hosts() {
+fn muting_user_does_not_mute_critical_alert_on_new_host() {
     let (engine, _) = silenced_incident(IncidentCommand::Acknowledge);
     let subject = MuteSubject::Entity(entity(User, "admin"));
     let mute = Mute { seen: seen_entities(&subject, engine.iter()), ..new_mute(subject) };
@@ -108,7 +108,7 @@ fn muting_user_covers_serious_alerts_only_on_known_hosts() {
 }
 
 #[test]
-fn address_mute_matches_by_network_and_event_tenant() {
+fn address_mute_applies_only_to_its_subnet_and_tenant() {
     let mute = Mute { tenant: Some("acme".into()), ..new_mute(MuteSubject::Entity(entity(Address, "203.0.113.0/24"))) };
     for (address, tenant, expected) in
         [("203.0.113.5", "acme", true), ("203.0.114.5", "acme", false), ("203.0.113.5", "birch", false)]
@@ -118,7 +118,7 @@ fn address_mute_matches_by_network_and_event_tenant() {
 }
 
 #[test]
-fn incident_last_widened_time_advances_only_with_new_entity() {
+fn incident_scope_widens_only_when_alert_adds_new_entity() {
     let mut engine = engine(1);
     let mut widened_after = |number: u8, host: &str| {
         let input = IncidentInput::Alert(login_alert(number, Critical, "203.0.113.1", host));

@@ -78,7 +78,7 @@ fn successful_ticket_delivery_replaces_earlier_failure() {
 }
 
 #[test]
-fn ticket_rejects_no_op_changes_and_limits_revisions() {
+fn ticket_rejects_changes_that_have_no_effect() {
     let mut ticket = Ticket::fold([opening_change()]).expect("it was opened");
     let field =
         |value: Option<&str>| TicketChangeKind::FieldSet { name: "project".into(), value: value.map(str::to_owned) };

@@ -142,7 +142,7 @@ impl AcmeFixture {
 }
 
 #[test]
-fn registers_and_probe_tenant_survive_reload() {
+fn compliance_registers_survive_state_machine_reload() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     let policy = content(kind::POLICY, "conduct", &[]).key();
     acme.store(vec![
@@ -162,7 +162,7 @@ fn registers_and_probe_tenant_survive_reload() {
 }
 
 #[test]
-fn register_changes_are_atomic() {
+fn compliance_register_updates_are_atomic() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     assert_invalid(
         acme.try_change(vec![put(kind::POLICY, "conduct", &[]), attest("patches", 5)]),
@@ -172,7 +172,7 @@ fn register_changes_are_atomic() {
 }
 
 #[test]
-fn full_register_accepts_updates_but_not_additions() {
+fn full_compliance_register_accepts_updates_but_not_new_entries() {
     let acme = AcmeFixture::new(FeatureVersion::NEWEST);
     let mut control = ControlState::clone(&acme.control());
     let mut view = StateView::new(acme.control_fixture.machine.read_store());
@@ -191,7 +191,7 @@ fn full_register_accepts_updates_but_not_additions() {
 }
 
 #[test]
-fn register_evidence_is_deduplicated_sorted_and_capped() {
+fn register_entry_drops_oldest_evidence_beyond_limit() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     let last = EVIDENCE_PER_TOPIC_MAX as u64 + 2;
     acme.store(vec![put(kind::DEVICE, "d", &[]), attest("encryption", 0)]);
@@ -201,7 +201,7 @@ fn register_evidence_is_deduplicated_sorted_and_capped() {
 }
 
 #[test]
-fn tenant_erasure_deletes_register() {
+fn tenant_erasure_deletes_its_compliance_register_entries() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     acme.store(vec![agreement()]);
     let erase = |change| ControlCommand::Erase { change, draft: system_draft() };
@@ -215,7 +215,7 @@ fn tenant_erasure_deletes_register() {
 }
 
 #[test]
-fn cluster_restore_preserves_later_restrictions_and_safeguards() {
+fn cluster_restore_keeps_record_restrictions_added_after_backup() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     let mut restored = ControlState::clone(&acme.control());
     let calls = acme.calls_table();
@@ -243,7 +243,7 @@ fn probe_tenant_name_is_reserved() {
 }
 
 #[test]
-fn retired_field_stays_hidden_from_auditors() {
+fn retiring_field_does_not_widen_auditor_access() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     acme.create_user("ivy", ACME, Role::Auditor);
     acme.store(vec![agreement(), put(kind::APPLICATION, "ivy", &[("purpose", "security")])]);
@@ -266,7 +266,7 @@ fn retired_field_stays_hidden_from_auditors() {
 }
 
 #[test]
-fn swapping_tables_and_lifting_restrictions_need_approval() {
+fn swapping_tables_or_lifting_processing_restrictions_needs_approval() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     let tables = [acme.calls_table(), acme.copy_calls_table()];
     let restrictions =
@@ -293,7 +293,7 @@ fn tenant_approvers_cannot_decide_platform_retention_changes() {
 }
 
 #[test]
-fn table_copy_inherits_categories_only_from_source() {
+fn copied_table_inherits_data_classification_of_source() {
     let inherited = |source: &[(&str, &str)]| {
         let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
         acme.store(vec![put(kind::CATEGORIES, "copy", &[("*", "stale")])]);
@@ -309,7 +309,7 @@ fn table_copy_inherits_categories_only_from_source() {
 }
 
 #[test]
-fn restored_table_inherits_categories_of_known_fields() {
+fn restored_table_inherits_classification_of_existing_fields() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     acme.store(vec![put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")])]);
     let fields = ["number", "card", "pan"];
@@ -327,7 +327,7 @@ fn restored_table_inherits_categories_of_known_fields() {
 }
 
 #[test]
-fn read_refusal_distinguishes_unclassified_from_forbidden_category() {
+fn read_refusal_says_whether_data_is_unclassified_or_forbidden() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     acme.create_user("rea", ACME, Role::Reader);
     acme.store(vec![agreement(), put(kind::APPLICATION, "rea", &[("purpose", "security")])]);

@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_destruction_is_repeated_if_node_reported_late() {
+    fn key_destruction_is_repeated_after_long_node_outage() {
         let rotation = |erasures: &[u64], times_ms: [u64; 2]| {
             let report = |at_ms| KeyReplacement { at_ms, key: None, destroyed: vec!["key".into()] };
             let nodes = (1..).map(NodeId::new).zip(times_ms.map(report)).collect();

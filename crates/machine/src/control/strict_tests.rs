@@ -202,7 +202,7 @@ impl StrictFixture {
 }
 
 #[test]
-fn strict_mode_requires_approval_only_from_third_approver_on() {
+fn strict_mode_requires_approval_once_tenant_has_two_approvers() {
     let mut fixture = StrictFixture::new_strict();
     assert_eq!(fixture.audit_lines().last().unwrap(), "access.setup acme [approver]");
     assert_eq!(expect_proposal(fixture.create(draft_by("ada"), person("cleo", ACME, &[Role::TenantAdmin]))), 1);
@@ -210,7 +210,7 @@ fn strict_mode_requires_approval_only_from_third_approver_on() {
 }
 
 #[test]
-fn second_admin_is_audited_as_setup_until_writers_exist() {
+fn adding_second_admin_to_unused_tenant_is_audited_as_initial_setup() {
     let appoint_both = |feature_version, has_writer: bool| {
         let (mut fixture, bolt) = StrictFixture::with_safe_init(feature_version);
         if has_writer {
@@ -265,7 +265,7 @@ fn disabling_approver_voids_approval() {
 }
 
 #[test]
-fn strict_mode_delegation_to_platform_expires() {
+fn tenant_access_delegated_to_platform_admins_expires() {
     let mut fixture = StrictFixture::new_strict();
     let delegate = StrictChange::Delegate(DelegationScope::Values, 2);
     assert_eq!(expect_proposal(fixture.change_strict_mode("ada", ACME, delegate)), 1);
@@ -280,7 +280,7 @@ fn strict_mode_delegation_to_platform_expires() {
 
 // Invariant (access): The platform cannot end the strict mode of a tenant that is set up.
 #[test]
-fn tenant_with_two_approvers_stays_strict_after_cluster_disables() {
+fn tenant_with_two_admins_stays_strict_when_cluster_disables_strict_mode() {
     for is_set_up in [true, false] {
         let mut fixture = StrictFixture::new(FeatureVersion::NEWEST);
         assert_done(fixture.change_strict_mode("pia", TenantId::PLATFORM, StrictChange::Enable));
@@ -316,7 +316,7 @@ fn strict_mode_and_proposals_survive_reload() {
 }
 
 #[test]
-fn signed_roles_and_exposed_secrets_survive_reload() {
+fn role_approvals_and_secret_exposure_flags_survive_reload() {
     let mut fixture = StrictFixture::new(FeatureVersion::NEWEST);
     fixture.join_then_widen_group();
     let account = person("billing", ACME, &[Role::Auditor]);
@@ -357,7 +357,7 @@ fn old_feature_version_writes_no_strict_mode_rows() {
 }
 
 #[test]
-fn legacy_roles_need_attestations_after_policy_change() {
+fn legacy_account_loses_unattested_roles_when_access_policy_changes() {
     let mut fixture = StrictFixture::new(FeatureVersion::Second);
     let set_policy = |version| {
         let policy =

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn transfer_is_allowed_in_eea_or_with_safeguard() {
+    fn data_transfer_is_allowed_within_eea_or_with_gdpr_safeguard() {
         for fields in ["", "country=CH transfer_tool=adequacy", "country=IN transfer_tool=scc assessment=tia-1"] {
             assert_eq!(refusal(&control(fields, ""), "traffic", NOW_MS), None, "{fields}");
         }
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn tenant_recipient_overrides_platform_only_for_exports() {
+    fn tenant_cannot_bypass_transfer_check_by_redefining_platform_recipient() {
         let mut control = control("country=IN", "");
         control.insert_entry(ACME, entry(kind::RECIPIENT, "r", "country=DE purpose=support categories=traffic nda=n"));
         control.insert_entry(ACME, entry(NDA_KIND, "n", "categories=traffic"));

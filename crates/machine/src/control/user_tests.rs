@@ -70,7 +70,7 @@ fn create_user(login: &str, roles: &[Role]) -> ControlCommand {
 }
 
 #[test]
-fn legacy_password_lifetime_starts_at_upgrade() {
+fn password_set_before_upgrade_expires_relative_to_upgrade_time() {
     let mut fixture = ControlFixture::new();
     fixture.run(FeatureVersion::First, 1_000, &create_user("ann", &[Role::Auditor]));
     assert_eq!(fixture.password_expires_ms("ann"), None, "the first release has no profiles");
@@ -91,7 +91,7 @@ fn legacy_password_lifetime_starts_at_upgrade() {
 }
 
 #[test]
-fn expired_password_forces_change_and_enters_history() {
+fn expired_password_must_be_changed() {
     let mut fixture = ControlFixture::new();
     fixture.run(FeatureVersion::NEWEST, 0, &create_user("ann", &[Role::Auditor]));
     let must_change = |fixture: &ControlFixture, at_ms| {
@@ -275,7 +275,7 @@ impl ControlFixture {
 
 // Invariant (sessions): Purging an ended grant ends no session, and revives none.
 #[test]
-fn purging_ended_grants_preserves_session_epoch() {
+fn purging_ended_grants_does_not_affect_session_validity() {
     let mut fixture = ControlFixture::new();
     let request = set_up_clerks(&mut fixture, |group| group.emergency_hours = 1);
     let ann = request(0).actor;
@@ -304,7 +304,7 @@ fn purging_ended_grants_preserves_session_epoch() {
 }
 
 #[test]
-fn latest_admin_grant_is_retained_until_account_is_disabled() {
+fn purge_keeps_last_expired_admin_grant_until_account_is_disabled() {
     let mut fixture = ControlFixture::new();
     let request = set_up_clerks(&mut fixture, |group| group.roles[0].grant = Grant::unrestricted(Role::TenantAdmin));
     let olga = fixture.machine.control().user("olga").unwrap().id;
@@ -328,7 +328,7 @@ fn expired_access_requests_do_not_count_toward_pending_limit() {
 }
 
 #[test]
-fn critical_group_role_shortens_password_lifetime() {
+fn privileged_role_from_group_shortens_password_lifetime() {
     const LIFE_MS: u64 = identity::profile::CRITICAL_PASSWORD_MS_MAX;
     let mut fixture = ControlFixture::new();
     fixture.run(FeatureVersion::NEWEST, 0, &create_user("ann", &[]));

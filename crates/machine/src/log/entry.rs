@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn effects_encoding_is_stable_and_distinct_from_commands() {
+    fn evaluated_raft_entry_has_stable_encoding_distinct_from_commands() {
         let effects = Effects { base_index: 0x102, wall_ms: 3, nonce: [7; 16], writes: Cow::Borrowed(&[8, 9]) };
         let bytes = [&[2, 2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0][..], &[7; 16], &[8, 9]].concat();
         assert_eq!(effects.encode(), bytes);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_effects_are_not_compressed() {
+    fn raft_entry_above_size_limit_is_encoded_uncompressed() {
         for (extra_bytes, expected_tag) in [(0, COMPRESSED_TAG), (1, EFFECTS_TAG)] {
             let writes = vec![0; consensus::COMMAND_BYTES_MAX + extra_bytes].into();
             let bytes = Effects { base_index: 0, wall_ms: 0, nonce: [0; 16], writes }.encode_compressed();

@@ -119,7 +119,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn tie_sorter_order_matches_index_on_leading_fields(
+        fn sorting_by_index_prefix_ignores_remaining_index_fields(
             records in proptest::collection::btree_map("[a-c]{1,2}", (value(), value()), 1..12),
             last in 0..12_usize,
             descending in any::<bool>(),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn tie_sorter_rejects_too_many_equal_entries() {
+    fn sorting_by_index_prefix_fails_with_too_many_ties() {
         let ties = TieSorter { prefix_bytes: 1, leading_fields: 1, descending: false };
         let first = |count: usize| {
             let stored = (0..count).map(|key| Ok(entry(&[&Value::Null, &Value::Null], &key.to_string())));

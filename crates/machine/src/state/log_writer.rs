@@ -183,7 +183,7 @@ mod tests {
     use events::{Position, RawEvent, SourceKind};
 
     #[test]
-    fn match_record_audit_action_name_agrees_with_events_crate() {
+    fn audit_and_events_crates_use_same_name_for_sent_match_action() {
         assert_eq!(Action::MatchRecordSent.as_str(), events::match_record::SENT_ACTION);
     }
 

@@ -45,7 +45,7 @@ fn consume(fixture: &Fixture, seen: &mut VersionVector, limit: usize) -> usize {
 }
 
 #[test]
-fn size_limited_feed_page_withholds_dependent_changes() {
+fn paged_change_feed_never_returns_change_before_its_dependencies() {
     let mut first = Fixture::new(1);
     let mut second = Fixture::new(2);
     (0..70).for_each(|_| write(&mut first, &"x".repeat(VALUE_BYTES_MAX)));

@@ -103,7 +103,7 @@ fn write_retried_in_other_region_generates_same_record_key() {
 }
 
 #[test]
-fn expiry_by_field_keeps_records_extended_or_written_after_fence() {
+fn record_expiry_spares_concurrently_extended_or_created_records() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     let before = Hlc::new(regions[0].wall_ms, 0);
     let past = Value::Time(1);

@@ -87,7 +87,7 @@ fn increment_returns_same_value_on_retry() {
 }
 
 #[test]
-fn stock_refusal_is_repeated_on_retry() {
+fn refused_decrement_stays_refused_on_idempotent_retry() {
     // Another region may have executed the request, so a retry must stay refused here even once there is stock.
     let mut fixture = Fixture::new(1);
     let send = |fixture: &mut Fixture, delta: i64, key: &str| {
@@ -102,7 +102,7 @@ fn stock_refusal_is_repeated_on_retry() {
 }
 
 #[test]
-fn record_versions_are_retained_for_history_days() {
+fn record_versions_are_kept_for_configured_retention_period() {
     let mut fixture = Fixture::new(1);
     fixture.wall_ms = 10 * 86_400_000;
     fixture.feature_version = crate::compat::FeatureVersion::Second;
@@ -130,7 +130,7 @@ fn record_versions_are_retained_for_history_days() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn stock_never_goes_negative_with_v2_write_commands(
+    fn non_negative_counter_stays_non_negative_with_v2_write_commands(
         steps in proptest::collection::vec((0..2_usize, -4..5_i64, any::<bool>()), 1..40),
     ) {
         let mut regions = [Fixture::new(1), Fixture::new(2)];

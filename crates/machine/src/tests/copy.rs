@@ -105,7 +105,7 @@ proptest! {
 }
 
 #[test]
-fn table_copy_without_preimages_is_inconsistent() {
+fn table_copy_test_detects_injected_snapshot_bug() {
     let mut fixture = Fixture::new(1);
     fixture.machine = fixture.machine.with_defect(defects::COPY_TORN.into());
     let writes: Vec<TestWrite> = (0..80).map(|number| (399 - number, Some((7, 1)))).collect();

@@ -57,7 +57,7 @@ fn events_redelivered_at_same_stream_position_are_stored_once() {
 }
 
 #[test]
-fn new_event_stream_purges_positions_of_idle_streams() {
+fn deduplication_state_of_idle_event_streams_is_purged() {
     let mut fixture = Fixture::new(1);
     // Returns how many of the files were unknown.
     let deliver = |fixture: &mut Fixture, name: &str, files: usize| {
@@ -77,7 +77,7 @@ fn new_event_stream_purges_positions_of_idle_streams() {
 }
 
 #[test]
-fn event_dedup_by_identity_survives_restart() {
+fn events_are_deduplicated_by_id_across_restart() {
     let mut fixture = Fixture::new(1);
     assert_eq!(fixture.execute(ingest_by_identity(&["a", "b", "a"])), stored_events(2));
     assert_eq!(fixture.execute(ingest_by_identity(&["b", "c"])), stored_events(1));
@@ -92,7 +92,7 @@ fn event_dedup_by_identity_survives_restart() {
 }
 
 #[test]
-fn event_ingest_ignores_retry_and_rejects_idempotency_key_reuse() {
+fn event_ingest_stores_one_batch_per_idempotency_key() {
     let mut fixture = Fixture::new(1);
     assert_eq!(fixture.execute(ingest_request("k", &["a", "a"])), stored_events(2));
     assert_eq!(fixture.execute(ingest_request("k", &["a", "a"])), stored_events(0));
@@ -118,7 +118,7 @@ fn event_dedup_identities_expire_after_ttl() {
 }
 
 #[test]
-fn full_event_dedup_cache_evicts_only_oldest_identities() {
+fn full_event_dedup_cache_evicts_only_oldest_entries() {
     let mut fixture = Fixture::new(1);
     fixture.execute(ingest_by_identity(&["first"]));
     fixture.execute(ingest_by_identity(&["second"]));
@@ -148,7 +148,7 @@ fn ingest_command_with_legacy_dedup_encoding_is_decoded() {
 proptest! {
     /// Tests this with arbitrary batches, repetitions and restarts.
     #[test]
-    fn events_with_same_identity_are_stored_once(batches in proptest::collection::vec(
+    fn redelivered_events_are_stored_only_once(batches in proptest::collection::vec(
         (proptest::collection::vec(0u8..20, 1..6), any::<bool>()), 1..30))
     {
         let mut fixture = Fixture::new(1);

@@ -89,7 +89,7 @@ fn row_erasure_skips_protected_keyspaces() {
 }
 
 #[test]
-fn has_changes_up_to_is_false_after_purge() {
+fn change_log_reports_purged_changes_as_missing() {
     let mut fixture = Fixture::new(1);
     ["a", "b"].into_iter().for_each(|key| put(&mut fixture, TENANT, key));
     let partition = TENANT.partition(4);
@@ -219,7 +219,7 @@ fn restarted_erasure_resets_progress() {
 
 // Invariant (erasure): A restore or a hold is ordered against the decision to destroy.
 #[test]
-fn dropped_table_is_destroyed_only_if_neither_held_nor_restored() {
+fn dropped_table_is_not_destroyed_if_restored_or_under_legal_hold() {
     let mut fixture = ControlReplicas::new();
     let ControlOutcome::Tenant(acme) = fixture.create_tenant("acme") else { panic!("tenant not created") };
     let tenant = acme.id;
@@ -254,7 +254,7 @@ fn dropped_table_is_destroyed_only_if_neither_held_nor_restored() {
 }
 
 #[test]
-fn undelete_and_new_erasure_in_one_entry_both_apply() {
+fn batched_tenant_undelete_and_tenant_erasure_both_take_effect() {
     let mut fixture = ControlReplicas::new();
     let [ControlOutcome::Tenant(acme), ControlOutcome::Tenant(globex)] =
         ["acme", "globex"].map(|name| fixture.create_tenant(name))
@@ -271,7 +271,7 @@ fn undelete_and_new_erasure_in_one_entry_both_apply() {
 }
 
 #[test]
-fn legal_hold_within_retention_keeps_deleted_tenant_restorable() {
+fn legal_hold_within_grace_period_keeps_deleted_tenant_restorable() {
     let mut fixture = ControlReplicas::new();
     for (name, is_in_time) in [("acme", true), ("globex", false)] {
         let ControlOutcome::Tenant(tenant) = fixture.create_tenant(name) else { panic!("tenant not created") };
@@ -300,7 +300,7 @@ fn region_erasure_report_keeps_list_of_retained_recordings() {
 }
 
 #[test]
-fn buckets_and_tables_cannot_be_converted() {
+fn buckets_and_tables_cannot_be_converted_into_each_other() {
     let mut fixture = ControlReplicas::new();
     let ControlOutcome::Tenant(acme) = fixture.create_tenant("acme") else { panic!("tenant not created") };
     let tenant = acme.id;

@@ -44,7 +44,7 @@ fn assert_same_state(left: &Fixture, right: &Fixture) {
 }
 
 #[test]
-fn chunked_audit_entries_read_like_single_rows() {
+fn audit_entries_read_the_same_whether_stored_in_chunks_or_singly() {
     let stored = MemoryEngine::new().state_store("data", &KEYSPACES).unwrap();
     let mut leader = Fixture::with_store(stored.clone(), 1);
     let mut executing = Fixture::new(1);
@@ -143,7 +143,7 @@ fn panicking_command_does_not_fail_others_in_entry() {
 }
 
 #[test]
-fn oversized_effects_are_split_or_logged_as_commands() {
+fn large_writes_never_exceed_raft_entry_size_limit() {
     let mut leader = Fixture::new(1);
     let mut follower = Fixture::new(1);
     // Each patch adds a field, until the record alone is larger than an entry.
@@ -172,7 +172,7 @@ fn oversized_effects_are_split_or_logged_as_commands() {
 }
 
 #[test]
-fn large_effects_are_written_in_several_batches() {
+fn follower_applies_large_writes_in_several_storage_batches() {
     let mut leader = Fixture::new(1);
     let follower = Fixture::new(1);
     let mut entries = Vec::new();
@@ -200,7 +200,7 @@ fn large_effects_are_written_in_several_batches() {
 }
 
 #[test]
-fn control_state_is_independent_of_leader() {
+fn control_group_replicas_agree_whichever_node_leads() {
     let open = || {
         let state_store = MemoryEngine::new().state_store("control", &KEYSPACES).unwrap();
         ControlMachine::open(state_store, cluster(), AuditLogWriter::new(cluster(), "control", GroupId::CONTROL))

@@ -53,7 +53,7 @@ fn history_keeps_local_and_remote_version_with_equal_timestamp() {
 }
 
 #[test]
-fn outdated_writes_and_index_definitions_are_deferred() {
+fn writes_based_on_outdated_table_definition_are_deferred() {
     let mut fixture = Fixture::new(1);
     let outdated = Outcome::Deferred(Deferral::Outdated);
     fixture.execute(Command::Fence(TENANT, Fence::Constraints(TABLE, 2)));
@@ -89,7 +89,7 @@ fn write_is_deferred_until_unique_index_is_built() {
 }
 
 #[test]
-fn write_to_expiring_record_is_deferred_until_purge() {
+fn write_to_expired_record_waits_until_record_is_purged() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     assert!(try_write(&mut regions[0], set("a", NAME, "old")));
     sync_all(&mut regions);
@@ -110,7 +110,7 @@ fn write_to_expiring_record_is_deferred_until_purge() {
 
 // Invariant (erasure): A region that learns late of an erasure erases what it wrote meanwhile.
 #[test]
-fn region_fenced_late_erases_its_writes_since_erasure_request() {
+fn erasure_covers_writes_made_before_region_learns_of_it() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     assert!(try_write(&mut regions[0], set("a", NAME, "person")));
     sync_all(&mut regions);
@@ -125,7 +125,7 @@ fn region_fenced_late_erases_its_writes_since_erasure_request() {
 }
 
 #[test]
-fn restarted_erasure_spares_writes_after_first_fence() {
+fn restarted_erasure_spares_writes_made_after_first_attempt() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     assert!(try_write(&mut regions[0], set("a", NAME, "person")));
     let Fence::Erasure(records) = erasure_fence(1, regions[0].wall_ms + 900) else { unreachable!() };
@@ -141,7 +141,7 @@ fn restarted_erasure_spares_writes_after_first_fence() {
 }
 
 #[test]
-fn restarted_erasure_removes_writes_before_first_fence() {
+fn retried_erasure_removes_writes_made_before_first_attempt() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     let Fence::Erasure(records) = erasure_fence(1, regions[0].wall_ms) else { unreachable!() };
     regions[0].wall_ms += 600_000;

@@ -34,7 +34,7 @@ const fn guard_failure(guard: u32) -> Outcome {
 }
 
 #[test]
-fn guarded_write_with_failed_guard_changes_nothing() {
+fn conditional_write_with_failed_precondition_changes_nothing() {
     let mut fixture = Fixture::new(1);
     let unused = || Guard::KeyUnused("a".into());
     let at_version = |version| Guard::AtVersion("a".into(), version);
@@ -66,7 +66,7 @@ fn guarded_write_with_failed_guard_changes_nothing() {
 }
 
 #[test]
-fn index_guard_defers_write_until_index_is_built() {
+fn write_with_index_precondition_is_deferred_until_index_is_built() {
     let mut fixture = Fixture::new(1);
     let first = |key: Option<&str>| {
         vec![Guard::FirstInIndex { index: 0, from: Vec::new(), to: vec![0xff], key: key.map(str::to_owned) }]
@@ -89,7 +89,7 @@ fn index_guard_defers_write_until_index_is_built() {
 }
 
 #[test]
-fn malformed_or_fenced_guarded_write_is_not_applied() {
+fn malformed_or_outdated_conditional_write_is_not_applied() {
     let mut fixture = Fixture::new(1);
     for ops in [Vec::new(), vec![set("a", "one"), set("a", "two")]] {
         assert_eq!(write(&mut fixture, Vec::new(), ops), Outcome::Refused(TransactionRefusal::TooLarge));

@@ -47,7 +47,7 @@ fn name_images(old: &str, new: &str) -> ImageValues {
 }
 
 #[test]
-fn change_images_reflect_local_apply_order() {
+fn before_and_after_values_of_changes_follow_local_apply_order() {
     let mut eu = region_with_history(1);
     let mut us = region_with_history(2);
     set(&mut eu, "loses");
@@ -60,7 +60,7 @@ fn change_images_reflect_local_apply_order() {
 }
 
 #[test]
-fn change_images_of_late_increment_show_local_counter_values() {
+fn change_images_of_replicated_increment_use_local_counter_values() {
     let mut eu = region_with_history(1);
     let mut us = region_with_history(2);
     let add = |delta| OperationChange::Upsert { set: Vec::new(), increment: vec![(COUNT, delta)] };
@@ -74,7 +74,7 @@ fn change_images_of_late_increment_show_local_counter_values() {
 }
 
 #[test]
-fn change_has_no_images_if_record_version_is_missing() {
+fn change_omits_before_and_after_values_if_history_is_missing() {
     let mut fixture = Fixture::new(1);
     set(&mut fixture, "a");
     set_history_days(&mut fixture, 1);

@@ -74,7 +74,7 @@ impl Fixture {
 
 // Invariant (detection): A checkpoint under an ended lease has no effect.
 #[test]
-fn checkpoint_under_ended_lease_is_fenced() {
+fn task_checkpoint_without_valid_lease_is_rejected() {
     let mut fixture = Fixture::new(1);
     assert_eq!(
         fixture.execute(checkpoint(1, 1, vec![row("a", "x")], vec![alert("one")])),
@@ -95,7 +95,7 @@ fn checkpoint_under_ended_lease_is_fenced() {
 }
 
 #[test]
-fn checkpoint_from_previous_boot_is_fenced() {
+fn task_checkpoint_from_before_node_restart_is_fenced() {
     let mut fixture = Fixture::new(1);
     fixture.acquire_lease(1);
     let late = checkpoint(2, 1, vec![row("a", "early")], vec![alert("one")]);
@@ -111,7 +111,7 @@ fn checkpoint_from_previous_boot_is_fenced() {
 }
 
 #[test]
-fn repeated_lease_checkpoints_and_alerts_are_applied_once() {
+fn retried_task_checkpoint_does_not_duplicate_alerts() {
     let mut fixture = Fixture::new(1);
     fixture.acquire_lease(1);
     for _ in 0..2 {
@@ -125,7 +125,7 @@ fn repeated_lease_checkpoints_and_alerts_are_applied_once() {
 }
 
 #[test]
-fn multipart_checkpoint_takes_effect_only_with_last_part() {
+fn multipart_task_checkpoint_takes_effect_only_after_last_part() {
     let mut fixture = Fixture::new(1);
     fixture.acquire_lease(1);
     fixture.execute(checkpoint_part(2, 1, vec![row("a", "lost"), row("b", "lost")], vec![alert("lost")]));
@@ -142,7 +142,7 @@ fn multipart_checkpoint_takes_effect_only_with_last_part() {
 }
 
 #[test]
-fn checkpoint_ignores_deletion_of_missing_record() {
+fn leased_task_checkpoint_tolerates_deleting_missing_record() {
     let mut fixture = Fixture::new(1);
     fixture.acquire_lease(1);
     let delete = || RecordTransaction {
@@ -163,7 +163,7 @@ fn checkpoint_ignores_deletion_of_missing_record() {
 }
 
 #[test]
-fn checkpoint_ignores_update_of_missing_record() {
+fn task_checkpoint_skips_update_of_missing_record() {
     let mut fixture = Fixture::new(1);
     fixture.acquire_lease(1);
     let update = |key: &str| {
@@ -182,7 +182,7 @@ fn checkpoint_ignores_update_of_missing_record() {
 }
 
 #[test]
-fn refused_checkpoint_write_notifies_observer() {
+fn task_checkpoint_applies_valid_writes_when_one_is_refused() {
     let mut fixture = Fixture::new(1);
     fixture.acquire_lease(1);
     let valid = alert("one");
@@ -198,7 +198,7 @@ fn refused_checkpoint_write_notifies_observer() {
 }
 
 #[test]
-fn retried_checkpoint_returns_same_refusals() {
+fn retried_task_checkpoint_reports_same_refused_transactions() {
     let mut fixture = Fixture::new(1);
     fixture.acquire_lease(1);
     let large = || {
@@ -228,7 +228,7 @@ fn retried_checkpoint_returns_same_refusals() {
 }
 
 #[test]
-fn checkpoint_parts_in_legacy_format_are_decoded() {
+fn legacy_task_checkpoint_format_is_still_readable() {
     let rows = vec![row("a", "1"), (b"b".to_vec(), None)];
     assert_eq!(crate::compat::decode_checkpoint_part(&encode(&rows)).unwrap(), (rows.clone(), Vec::new()));
     let both = (rows, vec![alert("one")]);

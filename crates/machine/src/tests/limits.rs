@@ -112,7 +112,7 @@ fn first_release_log_entries_keep_their_original_effects() {
 
 // Invariant (convergence): A clock that was ahead does not affect later changes.
 #[test]
-fn clock_jump_does_not_affect_later_stamps() {
+fn clock_jump_does_not_affect_timestamps_of_other_records() {
     let mut fixture = Fixture::new(1);
     fixture.wall_ms += 3_600_000;
     fixture.execute(add("a", 1));
@@ -184,7 +184,7 @@ fn size_limited_pages_return_each_record_once() {
 
 // Invariant (input): One request cannot fill the memory of a region's nodes.
 #[test]
-fn read_size_limit_of_log_entry_does_not_block_writes() {
+fn exhausted_read_budget_of_command_batch_does_not_block_writes() {
     let mut fixture = Fixture::new(1);
     store_records(&*fixture.machine.read_store(), 2, PAGE_BYTES);
     let mut commands = vec![read(&range_after(None)); 20];
@@ -231,7 +231,7 @@ fn transaction_over_record_size_limit_is_refused() {
 }
 
 #[test]
-fn oversized_replicated_effects_are_logged_as_commands() {
+fn oversized_merge_is_replicated_as_command_instead_of_results() {
     let mut eu = Fixture::new(1);
     let mut us = Fixture::new(2);
     (0..12).for_each(|number| drop(eu.execute(add(&format!("k{number:02}"), 1))));

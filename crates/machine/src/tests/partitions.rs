@@ -190,7 +190,7 @@ fn partition_move_during_writes_transfers_exact_state() {
 }
 
 #[test]
-fn move_target_either_opens_or_aborts_but_never_both() {
+fn partition_move_either_completes_or_aborts_but_never_both() {
     for is_open_first in [false, true] {
         let [mut source, mut target] = source_and_target();
         write(&mut source, tenant(), "a", "one");
@@ -215,7 +215,7 @@ fn move_target_either_opens_or_aborts_but_never_both() {
 }
 
 #[test]
-fn commands_of_stale_move_attempt_change_nothing() {
+fn commands_of_superseded_partition_move_have_no_effect() {
     let [mut source, mut target] = source_and_target();
     write(&mut source, tenant(), "a", "one");
     let (stale, mut export) = start_move(&source, &mut target);
@@ -244,7 +244,7 @@ fn hash_mismatch_prevents_opening_moved_partition() {
 }
 
 #[test]
-fn only_later_generation_replaces_partition_route() {
+fn stale_update_does_not_change_partition_route() {
     let [mut home, other] = source_and_target();
     let partition = partition();
     let first = home.machine.group();
@@ -259,7 +259,7 @@ fn only_later_generation_replaces_partition_route() {
 }
 
 #[test]
-fn partition_move_forces_full_backup_without_unfinished_imports() {
+fn backup_during_partition_move_omits_partly_copied_data() {
     let [mut source, mut target] = source_and_target();
     write(&mut source, tenant(), "a", "one");
     let summary = |group: &Fixture| StateSummary::from_snapshot(&*group.machine.read_store()).unwrap();
@@ -329,7 +329,7 @@ fn resumed_partition_move_sends_only_differences() {
 }
 
 #[test]
-fn rows_appended_during_partition_move_are_sent_once() {
+fn writes_during_partition_move_are_transferred_once() {
     let [mut source, mut target] = source_and_target();
     write(&mut source, tenant(), "a", "old");
     let started = start_move(&source, &mut target);
@@ -340,7 +340,7 @@ fn rows_appended_during_partition_move_are_sent_once() {
 }
 
 #[test]
-fn partition_export_outpaces_inserts_and_throttles_writes_on_backlog() {
+fn partition_move_keeps_up_with_concurrent_inserts() {
     use crate::log::evaluate::PrepareEntry;
     let [mut source, mut target] = source_and_target();
     let value = "v".repeat(10_000);

@@ -7,7 +7,7 @@ use model::NodeId;
 
 // Invariant (audit): A read that was served is written once, however often its node sends it.
 #[test]
-fn resent_read_audits_are_written_once() {
+fn resent_audit_entries_for_reads_are_written_once() {
     let mut fixture = Fixture::new(1);
     let mut send = |boot_id: u64, first_sequence: u64, count: u64| {
         let read = |number: u64| {

@@ -78,7 +78,7 @@ fn partition_reader_does_not_see_later_writes() {
 }
 
 #[test]
-fn local_read_refreshes_version_vector_if_record_is_newer() {
+fn local_read_never_returns_version_vector_older_than_record() {
     let state_store = MemoryEngine::new().state_store("data", &KEYSPACES).unwrap();
     let mut writer = Fixture::with_store(state_store.clone(), 1);
     put(&mut writer, "a", "old");
@@ -106,7 +106,7 @@ fn record_versions_are_paginated_by_size() {
 }
 
 #[test]
-fn duplicate_groups_are_paginated_by_size() {
+fn duplicate_value_report_is_paginated_by_response_size() {
     let mut fixture = indexed_fixture(None);
     for number in 0..40 {
         put(&mut fixture, &format!("k{number}"), &format!("{:02}", number / 2).repeat(VALUE_BYTES_MAX / 2));

@@ -138,7 +138,7 @@ proptest! {
 }
 
 #[test]
-fn truncated_audit_log_restores_with_same_root() {
+fn restore_of_truncated_audit_log_preserves_merkle_tree() {
     let mut fixture = Fixture::new(1);
     let command = |number: u16| {
         let change = OperationChange::Upsert { set: Vec::new(), increment: vec![(COUNT, 1)] };

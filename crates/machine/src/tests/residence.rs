@@ -156,7 +156,7 @@ fn overfull_region(engine: &MemoryEngine) -> (Fixture, Command) {
 }
 
 #[test]
-fn shortened_tenant_copy_chunk_keeps_end_key_after_crash() {
+fn tenant_copy_recovers_from_crash_in_partly_applied_chunk() {
     let engines = [MemoryEngine::new(), MemoryEngine::new()];
     let (mut uninterrupted, command) = overfull_region(&engines[0]);
     uninterrupted.execute(command.clone());
@@ -178,7 +178,7 @@ fn shortened_tenant_copy_chunk_keeps_end_key_after_crash() {
 }
 
 #[test]
-fn tenant_copy_accepts_contentless_changes_only_before_first_chunk() {
+fn tenant_copy_needs_full_replicated_changes_after_first_chunk() {
     let mut old = populated_region();
     let mut new = Fixture::new(2);
     apply_action(&mut new, 1, ResidenceAction::StartFill);
@@ -194,7 +194,7 @@ fn tenant_copy_accepts_contentless_changes_only_before_first_chunk() {
 }
 
 #[test]
-fn adopting_snapshot_positions_restarts_tenant_copy() {
+fn catching_up_from_snapshot_restarts_tenant_copy() {
     let old = Fixture::new(1);
     let mut new = Fixture::new(2);
     apply_action(&mut new, 1, ResidenceAction::StartFill);
@@ -210,7 +210,7 @@ fn adopting_snapshot_positions_restarts_tenant_copy() {
 }
 
 #[test]
-fn move_barrier_defers_strong_writes_and_writes_in_leaving_region() {
+fn tenant_move_blocks_writes_in_source_region() {
     let [mut leaving, mut staying] = [Fixture::new(1), Fixture::new(2)];
     assert!(
         apply_action(&mut leaving, 5, ResidenceAction::RaiseBarrier { is_leaving: true })
@@ -233,7 +233,7 @@ fn move_barrier_defers_strong_writes_and_writes_in_leaving_region() {
 }
 
 #[test]
-fn stock_of_region_that_tenant_left_is_spent_once() {
+fn counter_quota_is_not_spent_twice_after_tenant_leaves_region() {
     let stock = |epoch: u64, regions: &[u16], delta: i64| {
         let mut write = with_residence(epoch, regions, false, add("a", delta));
         write.tables.values_mut().for_each(|table| table.stock_fields = [COUNT].into());
@@ -252,7 +252,7 @@ fn stock_of_region_that_tenant_left_is_spent_once() {
 }
 
 #[test]
-fn region_that_tenant_left_keeps_only_change_headers() {
+fn tenant_data_is_erased_from_region_after_move() {
     let mut old = populated_region();
     let mut other = Fixture::new(2);
     let before = old.machine.vector(TENANT.partition(4));
@@ -266,7 +266,7 @@ fn region_that_tenant_left_keeps_only_change_headers() {
 }
 
 #[test]
-fn erasing_moved_tenant_finishes_despite_other_tenants_writes() {
+fn source_cleanup_after_tenant_move_finishes_while_other_tenants_write() {
     let mut old = populated_region();
     let neighbour = (100..1_000).map(model::TenantId::new).find(|id| id.partition(4) == TENANT.partition(4)).unwrap();
     let mut large = write_command("a", OperationChange::Put(vec![(NAME, MergeRule::Lww, text(&"x".repeat(5_000)))]));

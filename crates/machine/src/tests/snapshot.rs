@@ -173,7 +173,7 @@ fn snapshot_skips_nothing_when_large_record_changes_mid_transfer() {
 }
 
 #[test]
-fn snapshot_propagates_purged_deletion_preceding_large_record() {
+fn snapshot_replicates_deletion_after_tombstone_is_purged() {
     let mut eu = Fixture::new(1);
     let mut us = Fixture::new(2);
     let name = OperationChange::Put(vec![(NAME, MergeRule::Lww, text("gone"))]);
@@ -230,7 +230,7 @@ fn snapshot_lists_each_conflict_once() {
 }
 
 #[test]
-fn put_during_snapshot_replaces_record_in_third_region() {
+fn record_overwrite_during_snapshot_transfer_replicates_correctly() {
     let [mut source, mut writer, mut third] = [1, 2, 3].map(Fixture::new);
     let put_only = |field| OperationChange::Put(vec![(field, MergeRule::Lww, text("x"))]);
     let [second, last] = [7, 8].map(FieldId::new);
@@ -249,7 +249,7 @@ fn put_during_snapshot_replaces_record_in_third_region() {
 }
 
 #[test]
-fn snapshot_carries_idempotency_results() {
+fn idempotency_key_is_honoured_in_region_restored_from_snapshot() {
     let mut eu = Fixture::new(1);
     let mut us = Fixture::new(2);
     let mut add = new_transaction(
@@ -318,7 +318,7 @@ proptest! {
 }
 
 #[test]
-fn adopting_positions_requires_snapshot_of_every_tenant() {
+fn replication_skips_ahead_only_after_snapshot_of_every_tenant() {
     let region = RegionId::new;
     let position = |sequence| AppliedPosition { sequence, chain: Digest::hash(&[&[sequence as u8]]) };
     let transfer = |positions: &[(u16, u64)], next| SnapshotTransfer {

@@ -94,7 +94,7 @@ fn write_with_handover(regions: &mut [Fixture], region: usize, mut write: WriteC
 }
 
 #[test]
-fn stock_is_spendable_across_regions_up_to_total() {
+fn any_region_can_decrement_non_negative_counter_to_zero() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     assert!((0..2).all(|region| write_with_handover(&mut regions, region, as_stock(add(5)))));
     sync_all(&mut regions);
@@ -106,7 +106,7 @@ fn stock_is_spendable_across_regions_up_to_total() {
 }
 
 #[test]
-fn stock_overdrawn_by_erasure_is_written_off_once() {
+fn counter_driven_negative_by_erasure_is_corrected_once() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     let draft = AuditDraft::new(audit::Action::RecordErase);
     let keys = [(TABLE, ["a".to_owned()].into())].into();
@@ -137,7 +137,7 @@ fn stock_overdrawn_by_erasure_is_written_off_once() {
 }
 
 #[test]
-fn stock_handover_changes_neither_value_nor_version() {
+fn moving_counter_quota_between_regions_keeps_value_and_version() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     regions[0].execute(Command::Write(as_stock(add(9))));
     let read = |fixture: &Fixture| {
@@ -154,7 +154,7 @@ fn stock_handover_changes_neither_value_nor_version() {
 }
 
 #[test]
-fn counter_turned_into_stock_respects_earlier_regional_overdrafts() {
+fn non_negative_constraint_includes_earlier_decrements() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     regions[0].execute(Command::Write(add(10)));
     sync_all(&mut regions);
@@ -166,7 +166,7 @@ fn counter_turned_into_stock_respects_earlier_regional_overdrafts() {
 }
 
 #[test]
-fn region_inherits_stock_of_earlier_incarnation() {
+fn restored_region_can_still_decrement_non_negative_counter() {
     let mut regions = [Fixture::new(2), Fixture::new(2)];
     regions[1].machine.origin.incarnation = 1;
     regions[0].execute(Command::Write(as_stock(add(10))));
@@ -200,7 +200,7 @@ fn counter_assignment_merges_with_concurrent_increments() {
 }
 
 #[test]
-fn concurrent_assignments_replace_value_from_before_counter_conversion_once() {
+fn concurrent_assignments_converge_after_field_becomes_counter() {
     let mut regions = [Fixture::new(1), Fixture::new(2)];
     regions[0].execute(Command::Write(write_command(
         "a",
@@ -225,7 +225,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
     // Invariant (convergence): Stock never falls below zero.
     #[test]
-    fn stock_never_goes_negative_under_concurrency(
+    fn non_negative_counter_stays_non_negative_under_concurrency(
         steps in proptest::collection::vec((0..3_usize, 0..8_u8, -6..7_i64, 0..3_usize), 1..40),
     ) {
         let mut regions = [Fixture::new(1), Fixture::new(2), Fixture::new(3)];

@@ -326,7 +326,7 @@ fn control_command_and_outcome_variant_indexes_are_stable() {
 }
 
 #[test]
-fn restore_and_strict_mode_variant_indexes_are_stable() {
+fn enum_tags_of_restore_and_strict_mode_commands_are_stable() {
     let by = UserId::new(1);
     let source = TableProvenance { table: TABLE, point_in_time_ms: 0, is_restored: true };
     let commands = [
@@ -364,7 +364,7 @@ fn restore_and_strict_mode_variant_indexes_are_stable() {
 }
 
 #[test]
-fn register_command_variant_indexes_are_stable() {
+fn enum_tags_of_compliance_register_commands_are_stable() {
     let commands = [
         ControlCommand::Register { tenant: TENANT, changes: Vec::new(), draft: draft() },
         ControlCommand::CreateProbeTenant { draft: draft() },
@@ -456,7 +456,7 @@ fn partition_and_tenant_move_variant_indexes_are_stable() {
 }
 
 #[test]
-fn guard_bucket_and_erasure_variant_indexes_are_stable() {
+fn enum_tags_of_guarded_writes_and_erasures_are_stable() {
     let guards = [
         Guard::KeyUnused(String::new()),
         Guard::AtVersion(String::new(), Stamp::default()),

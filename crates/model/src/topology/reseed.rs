@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn restored_topology_balances_groups_and_reserves_former_ids() {
+    fn restored_topology_never_reuses_ids_of_removed_nodes_or_regions() {
         let mut restored = adopted_topology(3, &[(1, &[1, 2]), (2, &[3])]);
         let latest = adopted_topology(9, &[(1, &[1, 4]), (3, &[5])]);
         restored.layout.moved_partitions.insert(PartitionId::new(7), GroupId::new(0));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn restore_makes_region_erase_unfinished_tenant_copy() {
+    fn cluster_restore_discards_unfinished_tenant_copy() {
         let [one, two, three] = [1, 2, 3].map(RegionId::new);
         let id = TenantId::new(5);
         let allowed_regions = vec![three, one];

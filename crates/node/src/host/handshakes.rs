@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn weak_tls_probe_reports_permissive_and_silent_servers() {
+    async fn tls_probe_flags_server_that_accepts_weak_handshakes() {
         let always_respond = async |mut stream: TcpStream| {
             let _ = stream.write_all(&[HANDSHAKE]).await;
             let _ = stream.read_to_end(&mut Vec::new()).await;

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn folder_label_rejects_changed_immutable_settings_with_old_value() {
+    fn data_folder_rejects_changes_to_immutable_cluster_settings() {
         let stored = FolderLabel::new(&Cluster::parse(TWO_REGIONS).unwrap(), "eu-1", false);
         for (from, to, expected) in [
             ("groups = 2", "groups = 3", "groups = 3; the data was written with groups = 2"),
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn folder_label_allows_changed_addresses_node_names_and_membership() {
+    fn data_folder_stays_valid_when_addresses_names_or_members_change() {
         let stored = FolderLabel::new(&Cluster::parse(TWO_REGIONS).unwrap(), "eu-1", false);
         assert_eq!(mismatch_text(&stored, "eu-a", "name = 'eu-1'", "name = 'eu-a'"), "");
         assert_eq!(mismatch_text(&stored, "eu-1", "127.0.0.1:4", "us.example.com:7400"), "");
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn folder_label_is_read_in_current_and_legacy_format() {
+    fn data_folder_identity_is_read_in_current_and_legacy_format() {
         let data_dir = tempfile::tempdir().unwrap();
         assert_eq!(StoredLabel::read(data_dir.path()).unwrap(), StoredLabel::Absent);
         std::fs::write(data_dir.path().join(LABEL_FILE), "eu-1").unwrap();

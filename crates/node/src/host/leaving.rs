@@ -257,7 +257,7 @@ mod tests {
     use keyring::Secret;
 
     #[test]
-    fn node_removal_zeroes_keys_and_keeps_their_names() {
+    fn node_removal_securely_erases_encryption_keys() {
         let folder = tempfile::tempdir().unwrap();
         let elsewhere = tempfile::tempdir().unwrap();
         let data_dir = folder.path();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn node_removal_reports_no_destroyed_keys_if_plaintext_remains() {
+    fn node_removal_does_not_claim_crypto_erasure_if_plaintext_remains() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("log")).unwrap();
         std::fs::write(folder.path().join("log/000004.sst"), "rows from before the encryption").unwrap();

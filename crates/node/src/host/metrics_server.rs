@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_pipeline_component_fails_readyz_but_not_serving_endpoint() {
+    fn failed_pipeline_component_fails_readiness_but_node_keeps_serving() {
         let failed_components = ["lake".into()];
         let error = "not running in the pipeline: lake";
         assert_eq!(readiness_warnings(SERVING_PATH, None, &failed_components), Ok(format!("{error}\n")));

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn unauthenticated_metrics_are_served_only_while_gate_is_open() {
+    fn unauthenticated_metrics_are_served_only_if_exposure_is_allowed() {
         let status_with =
             |gate_state| refusal_status(&ScrapeAccess::Exposed(Gate::new(gate_state)), "Accept: */*", true);
         let gate_states = [ExposureGateState::Open, ExposureGateState::Undecided, ExposureGateState::Closed];

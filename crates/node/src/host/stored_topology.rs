@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn edited_peer_address_applies_until_topology_changes() {
+    fn peer_address_override_lasts_until_cluster_updates_that_address() {
         let data_dir = tempfile::tempdir().unwrap();
         let start = |described: &[u16], in_topology: &[u16]| {
             let mut stored = StoredTopology::read(data_dir.path(), &cluster_with_ports(described)).unwrap();
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn adopted_node_takes_only_its_own_address_from_cluster_file() {
+    fn stored_topology_overrides_cluster_file_except_for_own_address() {
         let topology = adopted_topology(&[1, 2, 3]);
         let mut described = cluster_with_ports(&[8, 9]);
         described.regions[0].incarnation = 4;

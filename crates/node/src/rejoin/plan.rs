@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn rejoin_after_losing_half_the_voters_lends_one_vote() {
+    fn one_wiped_node_may_vote_when_half_the_voters_lost_their_disks() {
         assert_eq!(
             plans_for(6, &[1, 2, 3], &[4, 5, 6]),
             [RejoinPlan::LendVote, RejoinPlan::OthersLend, RejoinPlan::OthersLend]
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn rejoin_after_lost_majority_lends_fewest_possible_votes() {
+    fn rejoin_restores_majority_with_fewest_possible_empty_voters() {
         assert_eq!(
             plans_for(4, &[4], &[1, 2, 3]),
             [RejoinPlan::LendVote, RejoinPlan::LendVote, RejoinPlan::OthersLend]
@@ -130,13 +130,13 @@ mod tests {
     }
 
     #[test]
-    fn rejoin_waits_for_unresponsive_voter_before_lending_votes() {
+    fn rejoin_waits_for_unresponsive_voter_when_majority_is_lost() {
         assert_eq!(plans_for(6, &[1, 2], &[4, 5, 6]), vec![RejoinPlan::WaitFor(node_ids([3])); 3]);
         assert_eq!(plans_for(3, &[], &[1, 2]), vec![RejoinPlan::WaitFor(node_ids([3])); 2]);
     }
 
     #[test]
-    fn rejoin_waits_for_election_when_majority_kept_logs() {
+    fn node_with_lost_disk_awaits_election_if_majority_still_has_raft_log() {
         assert_eq!(plans_for(3, &[1, 2], &[3]), [RejoinPlan::AwaitElection]);
     }
 
@@ -147,14 +147,14 @@ mod tests {
     }
 
     #[test]
-    fn rejoin_fails_without_surviving_log() {
+    fn rejoin_fails_if_every_node_lost_its_raft_log() {
         assert_eq!(plans_for(3, &[], &[1, 2, 3]), vec![RejoinPlan::NoSurvivor; 3]);
         assert_eq!(plan_rejoin(NodeId::new(1), &BTreeSet::new(), &BTreeMap::new()), RejoinPlan::NoSurvivor);
     }
 
     /// Empty logs and kept logs together are just a majority, so no leader is elected without all of them.
     #[test]
-    fn rejoin_majority_with_lent_votes_requires_every_surviving_voter() {
+    fn rejoin_adds_only_enough_empty_voters_to_restore_quorum() {
         for count in 1..=9_u64 {
             for intact_count in 1..=count {
                 let (intact, lost): (Vec<u64>, Vec<u64>) = (1..=count).partition(|id| *id <= intact_count);

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn refusing_sink_becomes_critical_and_dropped_event_warning_expires() {
+    async fn pipeline_health_reflects_failed_deliveries_and_dropped_events() {
         let waiting = ComponentCounts { running: 1, buffered_events: 5, ..ComponentCounts::default() };
         let history = ComponentHistory::default().advance(waiting);
         let refused = ComponentCounts { retries: 1, ..waiting };

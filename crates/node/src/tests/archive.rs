@@ -185,7 +185,7 @@ async fn archive_spread_over_six_nodes_is_searchable_from_each() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn archive_writer_failover_resumes_and_merges_small_files() {
+async fn new_archive_writer_resumes_after_failover_without_losing_events() {
     let region = ArchiveRegion::start(3).await;
     region.open_all(&ArchiveConfig::default()).await;
     let old_ms = START_MS - DAY_MS;
@@ -229,7 +229,7 @@ async fn legacy_archives_are_imported_without_duplicates() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn legacy_archive_import_records_gap_for_damaged_only_copy() {
+async fn legacy_archive_import_records_gap_for_unrecoverable_file() {
     let region = ArchiveRegion::start(1).await;
     region.ingest(0, [START_MS; 20]).await;
     std::fs::write(&region.write_legacy_archive(0, &[0..10, 10..20]).files()[0].path, "damaged").unwrap();

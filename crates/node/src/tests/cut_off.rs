@@ -62,12 +62,12 @@ async fn isolated_region_refuses_sessions_created_in_other_regions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn isolated_region_refuses_all_sessions_when_policy_is_none() {
+async fn isolated_region_can_be_configured_to_refuse_all_sessions() {
     assert_eq!(responses_while_cut_off(CutOffPolicy::None).await, ["no-quorum"; 2]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn baseline_safeguard_ends_sessions_after_one_hour_of_isolation() {
+async fn baseline_policy_rejects_sessions_after_region_is_isolated_for_an_hour() {
     use model::register::{EntryContent, RegisterChange};
     // The last node had been cut off for 40 minutes when it started.
     for (regions, cut_off_minutes, expected) in [

@@ -61,7 +61,7 @@ async fn strict_bootstrap_leaves_existing_cluster_unchanged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unprotected_listener_is_reported_and_closed_in_strict_mode() {
+async fn strict_mode_closes_unprotected_network_listener() {
     let cluster = TestCluster::start(&[1, 1]).await;
     let admin_node = cluster.node(1);
     let exposed_node = cluster.node(2);

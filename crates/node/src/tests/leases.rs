@@ -46,7 +46,7 @@ async fn failed_leased_task_is_restarted_and_raises_alert() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn oversized_task_checkpoint_stores_what_fits_and_raises_alert() {
+async fn oversized_task_checkpoint_raises_alert() {
     struct OversizedTask;
     #[async_trait]
     impl LeasedTask for OversizedTask {

@@ -49,7 +49,7 @@ fn refuse_ann_as_full(notification: &Notification) -> Result<(), SinkError> {
 
 // Invariant (incidents): An acknowledgement stops pages that wait.
 #[tokio::test(start_paused = true)]
-async fn page_to_full_mailbox_blocks_nobody_and_is_withdrawn_on_acknowledgement() {
+async fn full_mailbox_does_not_block_paging_other_people() {
     let mail = ScriptedSink::new("mail", refuse_ann_as_full);
     let fixture = SocFixture::start(as_sinks(&[&mail])).await;
     fixture.apply_policy(&policy_toml("low", "\"team:soc\"", "fallback = [\"person:bob\"]\n")).await;
@@ -83,7 +83,7 @@ async fn on_call_pages_are_sent_before_other_queued_notifications() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn first_escalation_policy_sends_one_page_for_all_old_incidents() {
+async fn adding_first_escalation_policy_pages_once_for_all_open_incidents() {
     let mail = ScriptedSink::new("mail", |_| Ok(()));
     let fixture = SocFixture::start(as_sinks(&[&mail])).await;
     for number in 1..=20 {
@@ -107,7 +107,7 @@ async fn first_escalation_policy_sends_one_page_for_all_old_incidents() {
 
 // Invariant (incidents): A rejected notification is kept, and a rejected page is in the timeline.
 #[tokio::test(start_paused = true)]
-async fn page_rejected_by_sink_is_stored_and_can_be_replayed() {
+async fn on_call_page_rejected_by_sink_can_be_replayed() {
     let mail = ScriptedSink::new("mail", |notification| match notification.topic {
         Topic::Page => Err(SinkError::Permanent("550 no such user".into())),
         _ => Ok(()),
@@ -134,7 +134,7 @@ async fn page_rejected_by_sink_is_stored_and_can_be_replayed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn page_rejected_by_sink_stays_queued_until_rejection_is_stored() {
+async fn notification_stays_queued_if_delivery_failure_cannot_be_recorded() {
     let mail = ScriptedSink::new("mail", |_| Ok(()));
     let fixture = SocFixture::start(as_sinks(&[&mail])).await;
     fixture.apply_policy(&policy_toml("low", "\"person:ann\"", "")).await;

@@ -53,7 +53,7 @@ impl SocFixture {
 
 // Invariant (sessions): A passkey's signature works once.
 #[tokio::test(start_paused = true)]
-async fn passkey_challenge_is_single_use_address_bound_and_expires() {
+async fn passkey_login_response_cannot_be_replayed() {
     let fixture = SocFixture::start(Vec::new()).await;
     fixture.enrol_passkey(&fixture.requester).await.unwrap();
     let log_in_with =

@@ -178,7 +178,7 @@ async fn last_incident_body(sink: &ScriptedSink, id: IncidentId) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sink_sees_incident_as_merged_until_merge_is_undone() {
+async fn incident_notifications_reflect_merge_and_its_undo() {
     let sink = ScriptedSink::new("hook", |notification| match notification.body.contains(r#""news":"opened""#) {
         true => Err(SinkError::TemporaryForItem("busy".into())),
         false => Ok(()),
@@ -213,7 +213,7 @@ async fn raise_alert(node: &replica::Node, alert: &Alert) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn separately_grouped_tenant_is_notified_only_of_its_own_incidents() {
+async fn incidents_can_be_grouped_and_notified_per_tenant() {
     let sink = ScriptedSink::new("mail", |_| Ok(()));
     let fixture = SocFixture::start(vec![sink.clone()]).await;
     let policy = |tenant: &str, login: &str| {
@@ -255,7 +255,7 @@ async fn separately_grouped_tenant_is_notified_only_of_its_own_incidents() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn control_plane_alert_is_sent_once_by_region_raising_it_later() {
+async fn alert_raised_in_two_regions_is_sent_to_sink_once() {
     let cluster = TestCluster::start(&[1, 1]).await;
     let sink = ScriptedSink::file();
     cluster.topics(2).incidents.sinks.replace(vec![sink.clone()]);

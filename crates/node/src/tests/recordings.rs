@@ -299,7 +299,7 @@ async fn replaced_and_deleted_recordings_leave_no_files() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recording_accepted_as_lost_is_replicated_again_once_restored() {
+async fn lost_recording_is_replicated_again_when_its_file_reappears() {
     let fixture = BucketFixture::start(2, BucketSettings::default()).await;
     fixture.put(object_named("call"), b"hello").await;
     fixture.wait_for_files(1).await;

@@ -139,7 +139,7 @@ impl RpoFixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rpo_guard_refuses_writes_before_replication_lag_exceeds_rpo() {
+async fn writes_are_refused_before_replication_lag_exceeds_rpo() {
     let fixture = RpoFixture::start("refuse").await;
     let neighbour = fixture.create_neighbour().await;
     fixture.partition();
@@ -169,7 +169,7 @@ async fn rpo_guard_refuses_writes_before_replication_lag_exceeds_rpo() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rpo_guard_wait_times_out_and_follows_updated_impact_analysis() {
+async fn rpo_enforcement_times_out_write_during_network_partition() {
     let fixture = RpoFixture::start("wait").await;
     fixture.partition();
     assert_eq!(fixture.write(1, Durability::Region).await, Ok(Durable::AsAsked));
@@ -189,7 +189,7 @@ async fn rpo_guard_wait_times_out_and_follows_updated_impact_analysis() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rpo_guard_uses_asset_target_when_stricter_than_class() {
+async fn asset_rpo_overrides_looser_default_rpo() {
     let fixture = RpoFixture::start("refuse").await;
     // Unlike its class, the asset `audit` may lose nothing.
     fixture

@@ -38,12 +38,12 @@ async fn assert_last_region_recovers(regions: &[u64]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wiped_single_node_region_recovers_from_single_node_region() {
+async fn wiped_region_recovers_in_cluster_of_two_single_node_regions() {
     assert_last_region_recovers(&[1, 1]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn wiped_three_node_region_recovers_from_three_node_region() {
+async fn wiped_three_node_region_recovers_data_from_peer_region() {
     assert_last_region_recovers(&[3, 3]).await;
 }
 

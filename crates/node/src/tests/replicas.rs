@@ -53,7 +53,7 @@ async fn replica_comparison_finds_no_difference_during_concurrent_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replica_difference_without_majority_is_reported_but_stops_no_node() {
+async fn mismatch_between_two_replicas_is_reported_without_stopping_either() {
     let cluster = TestCluster::start(&[2]).await;
     cluster.write(1, "acme", "a").await;
     cluster.wait_replicated(&["a"]).await;

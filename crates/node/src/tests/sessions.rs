@@ -120,7 +120,7 @@ async fn first_login_needs_only_one_totp_code() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn password_change_needs_new_totp_ten_minutes_after_login() {
+async fn password_change_needs_fresh_totp_if_login_is_not_recent() {
     let fixture = SocFixture::start(Vec::new()).await;
     let totp = create_administrator(&fixture, "ann", create_acme(&fixture).await).await;
     let first_session = open_session(&fixture, "ann", Some(&totp)).await;
@@ -129,7 +129,7 @@ async fn password_change_needs_new_totp_ten_minutes_after_login() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn strict_mode_rejects_password_similar_to_initial() {
+async fn strict_mode_rejects_new_password_similar_to_initial_password() {
     let fixture = SocFixture::start(Vec::new()).await;
     let enable = ControlCommand::Strict { tenant: TenantId::PLATFORM, change: StrictChange::Enable, draft: draft() };
     fixture.node.propose_control(&enable).await.unwrap();
@@ -195,7 +195,7 @@ async fn session_end_is_audited_once_with_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_session_end_is_audited_when_its_grant_expires() {
+async fn grant_expiry_ends_idle_session_with_audit_entry() {
     let fixture = SocFixture::start(Vec::new()).await;
     create_account(&fixture, new_account("olga", TenantId::PLATFORM, &[Role::Auditor])).await;
     let roles = vec![GroupRole { name: "reader".into(), grant: Grant::unrestricted(Role::Reader), actions: None }];

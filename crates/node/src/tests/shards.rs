@@ -31,7 +31,7 @@ fn knock(door: &str, time_ms: u64) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn very_old_event_raises_coverage_warning_without_blocking_detection() {
+async fn very_old_event_does_not_block_detection() {
     let fixture = NodeFixture::start(&knock_rules(2), RolloutLimits::default()).await;
     fixture.ingest([knock("a", START_MS), knock("old", 631_152_000_000), knock("old", 631_152_000_001)]).await;
     fixture.wait_until(|fixture| fixture.alert_count(COVERAGE_DEGRADED) > 0).await;
@@ -118,7 +118,7 @@ async fn alert_with_oversized_group_key_is_stored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn detection_shard_accepts_rule_change_while_previous_rollout_is_watched() {
+async fn rules_can_be_changed_again_soon_after_rollout() {
     let fixture =
         NodeFixture::start(&knock_rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
     for threshold in [4, 3] {
@@ -292,7 +292,7 @@ async fn disabling_detection_rule_is_audited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn impossible_travel_and_presence_raise_alerts() {
+async fn impossible_travel_and_badge_location_rules_raise_alerts() {
     let list = tempfile::NamedTempFile::with_suffix(".csv").unwrap();
     std::fs::write(&list, "network,country\n198.51.100.0/24,DE\n203.0.113.0/24,\"F\"\"R\"\n").unwrap();
     let options = FixtureOptions {

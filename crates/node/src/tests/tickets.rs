@@ -80,7 +80,7 @@ async fn ticket_stays_pending_until_all_sinks_accept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_delivery_of_old_ticket_revision_keeps_newer_rejected_revision() {
+async fn delivering_old_ticket_revision_does_not_clear_rejection_of_newer_one() {
     let jira = ScriptedSink::new("jira", |_| Ok(()));
     let fixture = SocFixture::start(vec![Arc::clone(&jira) as Arc<dyn Sink>]).await;
     jira.respond_with(|notification| match notification.topic {

@@ -41,7 +41,7 @@ fn ann_path() -> RecordAt {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_change_feed_includes_newly_added_field() {
+async fn long_polling_change_feed_includes_field_added_while_waiting() {
     for defect in [None, Some(store::defects::FEED_OUTDATED)] {
         let fixture = TableFixture::start(defect).await;
         let position = fixture.feed_position().await;
@@ -55,7 +55,7 @@ async fn waiting_change_feed_includes_newly_added_field() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn read_waits_for_schema_of_unknown_field() {
+async fn read_of_unknown_field_waits_for_schema_update() {
     let fixture = TableFixture::start(None).await;
     let position = fixture.feed_position().await;
     let path = ann_path();
@@ -81,7 +81,7 @@ async fn reading_unknown_field_fails_while_control_plane_is_unreachable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn isolated_scan_fails_if_filtered_out_record_has_unknown_field() {
+async fn scan_fails_on_unknown_field_while_control_plane_is_unreachable() {
     for (field, is_cut_off, is_refused) in [(1, true, false), (4, false, false), (4, true, true)] {
         let fixture = TableFixture::start(None).await;
         let options = ReadOptions::default();
@@ -132,7 +132,7 @@ async fn export_fails_rather_than_omitting_unknown_field() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_change_feed_fails_when_table_is_dropped() {
+async fn change_feed_long_poll_fails_when_table_is_dropped() {
     let fixture = TableFixture::start(None).await;
     let position = fixture.feed_position().await;
     let (read, ()) = tokio::join!(biased; fixture.read_feed(Some(&position), 20), fixture.recreate_table());
@@ -175,7 +175,7 @@ async fn waiting_requests_fail_when_session_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_requests_neither_read_nor_write_newly_retired_field() {
+async fn field_dropped_while_request_waits_is_neither_read_nor_written() {
     let fixture = TableFixture::start(None).await;
     fixture.put(PEOPLE, "ann", json!({"age": 7})).await;
     let path = ann_path();

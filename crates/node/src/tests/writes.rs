@@ -41,7 +41,7 @@ async fn log_in_admin(fixture: &TableFixture, login: &str, roles: &[Role]) -> Re
 }
 
 #[tokio::test(start_paused = true)]
-async fn insert_is_idempotent_and_patch_checks_condition() {
+async fn retried_insert_returns_the_same_generated_key() {
     let fixture = TableFixture::start(None).await;
     let records = &fixture.topics.records;
     let insert = async |request: &str| {
@@ -74,7 +74,7 @@ async fn insert_is_idempotent_and_patch_checks_condition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn schema_change_check_shows_violating_records_only_to_readers() {
+async fn schema_change_check_reveals_violating_keys_only_with_read_access() {
     let fixture = TableFixture::start(None).await;
     fixture.put(PEOPLE, "a", json!({"name": "Anne", "city": "3000", "age": 17})).await;
     fixture.put(PEOPLE, "b", json!({"name": "\u{c4}NNE", "city": "4000", "age": 30})).await;
@@ -164,7 +164,7 @@ async fn record_expiry_waits_for_legal_holds_and_unreachable_regions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_decrement_of_erased_bounded_counter_is_reset_to_minimum() {
+async fn late_decrement_does_not_leave_erased_counter_below_minimum() {
     let fixture = TableFixture::start(None).await;
     let node = &fixture.node;
     let table = TableId::new(1);

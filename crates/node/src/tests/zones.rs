@@ -9,7 +9,7 @@ use std::sync::Arc;
 use transport::Peer;
 
 #[tokio::test(start_paused = true)]
-async fn zone_self_test_fails_if_foreign_zone_is_admitted() {
+async fn network_zone_self_test_fails_if_peer_from_other_zone_is_accepted() {
     let cluster = TestCluster::start(&[1]).await;
     let node = cluster.node(1);
     let router = |zone: &str| {

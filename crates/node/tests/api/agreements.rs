@@ -94,7 +94,7 @@ async fn session_loses_access_when_agreement_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_can_require_agreement_covering_all_regions() {
+async fn platform_can_require_processing_agreement_for_data_access() {
     let globex = Globex::start().await;
     put_entry(&globex, "carol", "safeguard/agreements", json!({})).await;
     let refused = globex.send("mia", &format!("GET {PAYROLL}/records/k"), Null).await;

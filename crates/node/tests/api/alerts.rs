@@ -25,7 +25,7 @@ async fn alert_page_token_is_bound_to_filters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn alert_lookup_rejects_unknown_ids_and_filters() {
+async fn alert_api_rejects_unknown_ids_and_invalid_filters() {
     let client = Client::start("carol").await;
     let (alert, _) = raise_alert(&client, 1, Severity::High).await;
     let details = client.get(&format!("/v1/alerts/{alert}")).await.json();

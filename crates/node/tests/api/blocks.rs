@@ -198,7 +198,7 @@ fn saved_search() -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn single_region_tenant_gets_only_automatic_blocklist_entries() {
+async fn single_region_tenant_cannot_add_manual_blocklist_entries() {
     let [carol, _us] = start(["eu", "us"], BLOCKING_CONFIG).await;
     let created =
         carol.post("/v1/tenants", json!({"name": "bolt", "continuity_class": 1, "allowed_regions": ["eu"]})).await;

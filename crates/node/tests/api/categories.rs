@@ -50,7 +50,7 @@ mod slow {
     /// `HOLDFAST_CATEGORY_SEEDS=FIRST,COUNT` runs others.
     #[test]
     #[ignore = "slow"]
-    fn hidden_category_never_leaks_in_500_histories() {
+    fn hidden_category_never_leaks_in_500_random_schema_histories() {
         let seeds = std::env::var_os("HOLDFAST_CATEGORY_SEEDS").unwrap_or("0,500".into());
         let (first, count) = seeds.to_str().unwrap().split_once(',').unwrap();
         let [first, count] = [first, count].map(|number| number.parse::<u64>().unwrap());

@@ -92,7 +92,7 @@ async fn transaction_dry_run_enforces_constraints_and_is_audited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn transaction_comparison_ignores_empty_patches_and_hidden_fields() {
+async fn transaction_diff_ignores_empty_patches_and_hidden_fields() {
     let alice = start_with_people().await;
     let before = list_records(&alice).await;
     assert_eq!(

@@ -46,7 +46,7 @@ async fn differences(client: &Client) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn applying_impact_analysis_requires_platform_role_and_known_measures() {
+async fn uploading_impact_analysis_requires_platform_role_and_valid_content() {
     let carol = Client::start("carol").await;
     assert_eq!(apply_analysis(&carol.as_user("alice"), BIA).await.status, 403);
     assert_refused(
@@ -66,7 +66,7 @@ async fn applying_impact_analysis_requires_platform_role_and_known_measures() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn impact_analysis_diff_shows_unreported_nodes_new_tables_and_changed_rpo() {
+async fn differences_between_impact_analysis_and_cluster_are_reported() {
     let carol = Client::start("carol").await;
     expect_ok(&apply_analysis(&carol, BIA).await);
     assert_eq!(differences(&carol).await, ["eu-1"]);
@@ -84,7 +84,7 @@ async fn impact_analysis_diff_shows_unreported_nodes_new_tables_and_changed_rpo(
 }
 
 #[tokio::test(start_paused = true)]
-async fn strictest_asset_determines_tenant_rpo_once_impact_analysis_is_reapplied() {
+async fn tenant_rpo_is_the_strictest_rpo_of_its_assets() {
     let [alice, _us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
     let carol = alice.as_user("carol");
     let safeguard = json!({"title": "RPO", "fields": {"mode": "wait"}});
@@ -112,7 +112,7 @@ async fn strictest_asset_determines_tenant_rpo_once_impact_analysis_is_reapplied
 }
 
 #[tokio::test(start_paused = true)]
-async fn drill_import_is_atomic_and_uses_the_latest_drill() {
+async fn latest_imported_drill_determines_whether_rto_is_met() {
     let carol = Client::start("carol").await;
     expect_ok(&apply_analysis(&carol, BIA).await);
     let report = |age_s: u64, outage_ms: u64| {
@@ -154,7 +154,7 @@ async fn peer_from_other_zone_is_refused_and_audited() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rpo_safeguard_requires_two_regions_impact_analysis_and_mode() {
+async fn rpo_enforcement_cannot_be_enabled_without_its_prerequisites() {
     let put_safeguard = async |client: &Client, fields: Value| {
         client
             .send_json("PUT", "/v1/registers/safeguard/recovery-point", &[], json!({"title": "RPO", "fields": fields}))

@@ -17,7 +17,7 @@ async fn put_entry(globex: &Globex, login: &str, entry: &str, fields: Value) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_account_needs_distinct_identity_document() {
+async fn compliance_check_requires_distinct_identity_document_per_account() {
     let globex = Globex::start().await;
     let finding = async |measure, name| check_finding(&globex, "ada", measure, name).await;
     assert!(finding("4.7.5", "identity-needed").await.contains("has no document: 5"));
@@ -63,7 +63,7 @@ async fn site_outside_eea_needs_transfer_safeguard() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn user_cannot_clear_failed_check_of_own_device() {
+async fn user_cannot_override_failed_compliance_check_of_own_device() {
     let globex = Globex::start_strict().await;
     put_entry(&globex, "ada", "device/laptop", json!({"user": "hal"})).await;
     let attest = async |actor, passed: bool| {
@@ -99,7 +99,7 @@ async fn device_import_without_date_does_not_count_as_evidence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn inbox_and_withheld_role_message_show_all_pending_actions() {
+async fn inbox_lists_pending_approvals_and_reviews() {
     let globex = Globex::start().await;
     let inbox_actions = async |login| {
         let items = globex.send_ok(login, "GET /v1/inbox", Null).await["items"].take();

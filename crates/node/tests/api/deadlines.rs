@@ -150,7 +150,7 @@ impl Globex {
 
 // Invariant (access): People who do once a month what their status says keep every secret, key and grant working.
 #[tokio::test(start_paused = true)]
-async fn following_status_advice_monthly_keeps_services_working() {
+async fn following_renewal_advice_in_status_prevents_loss_of_access() {
     let globex = Globex::start_strict().await;
     let mut router = new_service_account("router", json!([{"role": "firewall"}]));
     router["owner"] = json!("sam");
@@ -195,7 +195,7 @@ async fn following_status_advice_monthly_keeps_services_working() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn status_shows_deadlines_within_caller_scope() {
+async fn status_shows_only_deadlines_that_caller_may_see() {
     let globex = Globex::start_strict().await;
     globex.client.advance_wall_clock(60 * DAY_MS).await;
     for (login, scope) in
@@ -274,7 +274,7 @@ async fn expiring_last_admin_grant_causes_reminder_first_and_alert_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn extending_service_account_secret_needs_approval_and_unexpired_secret() {
+async fn extending_validity_of_service_account_secret_needs_approval() {
     let globex = Globex::start_strict().await;
     let extend = json!({"extend": true});
     for login in ["sam", "carol", &globex.billing_secret] {

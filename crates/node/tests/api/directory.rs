@@ -214,7 +214,7 @@ async fn okta_email_is_verified_via_user_info() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn strict_sso_login_requires_provider_or_local_mfa() {
+async fn sso_login_in_strict_mode_requires_mfa() {
     let acme = Acme::start().await.with_provider(ENTRA_SETTINGS).await;
     acme.make_strict().await;
     let mfa_session =

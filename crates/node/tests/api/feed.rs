@@ -67,7 +67,7 @@ async fn filtered_change_feed_shows_record_until_it_stops_matching() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn change_feed_excludes_hidden_fields_from_images_and_filters() {
+async fn change_feed_neither_shows_nor_filters_on_hidden_fields() {
     let (alice, position) = start().await;
     let mia = alice.add_user("mia", "acme", alice.limited_grant(Role::Agent, &[("live", "state")])).await;
     create_record(&alice, "a", json!({"note": "secret"})).await;
@@ -80,7 +80,7 @@ async fn change_feed_excludes_hidden_fields_from_images_and_filters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn change_feed_filter_requires_history_and_keeps_changes_lacking_images() {
+async fn filtering_change_feed_requires_record_history() {
     let (alice, position) = start().await;
     let set_history = async |days: u16, index: &str| {
         let changes = json!({"history_days": days, "add_indexes": [[index]]});
@@ -123,7 +123,7 @@ async fn assert_outdated(client: &Client, position: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restricting_or_unrestricting_record_invalidates_live_view() {
+async fn changing_record_restriction_invalidates_live_query() {
     let (alice, _) = start().await;
     create_record(&alice, "a", json!({"state": "ringing"})).await;
     expect_ok(&alice.post("/v1/subject-requests", json!({"id": "t-1", "right": "restriction"})).await);
@@ -143,7 +143,7 @@ async fn restricting_or_unrestricting_record_invalidates_live_view() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changing_grants_or_renaming_field_invalidates_live_view() {
+async fn changing_grants_or_renaming_field_invalidates_live_query() {
     let (alice, position) = start().await;
     alice.add_user("mia", "acme", identity::Grant::unrestricted(Role::Agent)).await;
     for fields in [json!(["state"]), json!(["state", "note"])] {
@@ -159,7 +159,7 @@ async fn changing_grants_or_renaming_field_invalidates_live_view() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lagging_region_returns_425_for_live_view_and_merged_tokens() {
+async fn lagging_region_returns_425_when_read_needs_unreplicated_writes() {
     let network = MemoryNetwork::new(7);
     let changes = RECORDS.replace("records", "changes?wait=0");
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;

@@ -42,7 +42,7 @@ async fn unconvertible_text_is_marked_after_type_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn write_that_loses_under_old_merge_rule_is_recorded_as_conflict() {
+async fn write_lost_during_merge_rule_change_is_recorded_as_conflict() {
     let network = MemoryNetwork::new(7);
     let [eu, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
     patch(&eu, "l", json!({"a": 1})).await;
@@ -68,7 +68,7 @@ async fn write_that_loses_under_old_merge_rule_is_recorded_as_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn conflict_is_recorded_when_hidden_field_default_overwrites_value() {
+async fn default_of_inaccessible_field_conflicts_with_concurrent_write() {
     let network = MemoryNetwork::new(7);
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
     change_field(&eu, "", json!({"name": "b", "kind": "text", "default": "none"})).await;
@@ -84,7 +84,7 @@ async fn conflict_is_recorded_when_hidden_field_default_overwrites_value() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recreated_record_stays_negative_after_minimum_is_added() {
+async fn new_counter_minimum_ignores_increments_made_before_record_was_erased() {
     let alice = Client::start("alice").await;
     patch(&alice, "k", json!({"a": 9})).await;
     send_ok(&alice, "POST /v1/tenants/acme/erasures", json!({"records": {"calls": ["k"]}})).await;

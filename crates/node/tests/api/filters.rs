@@ -6,7 +6,7 @@ use identity::{Grant, Role};
 use serde_json::json;
 
 #[tokio::test(start_paused = true)]
-async fn audit_query_finds_recording_by_name_or_asks_for_id() {
+async fn audit_log_can_be_filtered_by_recording_name() {
     let alice = Client::start("alice").await;
     let carol = alice.as_user("carol");
     let bucket = "/v1/tenants/acme/buckets/sound";
@@ -73,7 +73,7 @@ async fn list_filter_that_cannot_match_is_refused_or_explained() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn explanation_of_empty_audit_result_reveals_no_hidden_names() {
+async fn empty_audit_query_does_not_reveal_whether_hidden_names_exist() {
     let alice = Client::start("alice").await;
     alice.create_table("payroll").await;
     let auditor = alice.add_user("lim", "acme", alice.limited_grant(Role::Auditor, &[("calls", "b")])).await;

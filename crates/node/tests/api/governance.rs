@@ -111,7 +111,7 @@ async fn legal_hold_retains_overwritten_and_deleted_versions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn agreement_retention_removes_values_from_audit_log_but_keeps_entries() {
+async fn expired_values_are_removed_from_audit_entries() {
     let alice = Client::start("alice").await;
     assert_eq!(alice.node.control().audit_values_ms(model::TenantId::PLATFORM), 1_096 * DAY_MS);
     alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
@@ -159,7 +159,7 @@ async fn refused_read_is_audited_as_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reads_by_recipient_account_are_recorded_as_deliveries() {
+async fn reads_on_behalf_of_third_party_are_recorded_as_disclosures() {
     let alice = start_with_recipients().await;
     let letters = create_bucket_with_recording(&alice, "letters", "contact").await;
     let cards = create_bucket_with_recording(&alice, "cards", "payment").await;
@@ -256,7 +256,7 @@ async fn erasure_propagates_from_table_to_its_copies_but_not_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn erased_key_is_unwritable_until_all_regions_finish() {
+async fn erased_record_cannot_be_recreated_until_all_regions_have_erased_it() {
     let network = transport::MemoryNetwork::new(7);
     let [eu, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
     write_call(&eu, "k", "old").await;
@@ -296,7 +296,7 @@ async fn data_category_change_propagates_to_table_copies_but_not_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn data_category_change_reaches_renamed_field_of_table_copy() {
+async fn reclassifying_field_also_applies_to_renamed_field_in_table_copy() {
     let alice = start_with_recipients().await;
     copy_calls(&alice).await;
     send_ok(&alice, &format!("PATCH {TENANT}/tables/before"), json!({"rename_fields": {"b": "remark"}})).await;
@@ -366,7 +366,7 @@ async fn legal_hold_retains_conflicts_and_audit_entries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn agreement_and_legal_hold_determine_archive_and_dead_letter_retention() {
+async fn event_retention_follows_processing_agreement_and_legal_hold() {
     let alice = start_with_recipients().await;
     let archive = alice.topics.search.archive_worker().unwrap();
     let letters = DeadLetterAudit(Arc::clone(&alice.node));

@@ -73,7 +73,7 @@ async fn sign_review(auditor: &Client, review: &Value) -> crate::fixture::TestRe
 }
 
 #[tokio::test(start_paused = true)]
-async fn oversized_log_review_is_signed_in_contiguous_parts() {
+async fn large_log_review_can_be_signed_off_in_parts() {
     let carol = Client::start("carol").await;
     for number in 0..510 {
         let draft = AuditDraft { user: Some(format!("u{number}")), ..AuditDraft::new(audit::Action::LoginFailed) };
@@ -122,7 +122,7 @@ async fn tenant_audit_log_shows_reads_and_denials_of_platform_staff() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tenant_audit_log_omits_accounts_of_other_tenants() {
+async fn tenant_audit_log_omits_actions_of_other_tenants_users() {
     let carol = start().await;
     let otto = create_user(&carol, "otto", "acme", Role::Auditor).await;
     let tom = create_user(&carol, "tom", "bolt", Role::TenantAdmin).await;
@@ -147,7 +147,7 @@ async fn tenant_audit_log_shows_platform_staff_viewing_alerts_and_erasures() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tenant_soc_sees_only_its_own_shared_alerts() {
+async fn tenant_analyst_sees_only_alerts_shared_with_own_tenant() {
     let carol = start().await;
     let sue = create_user(&carol, "sue", "acme", Role::Soc).await;
     let visible = [
@@ -179,7 +179,7 @@ async fn tenant_soc_sees_only_its_own_shared_alerts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tenant_auditor_is_refused_log_verification_with_reason() {
+async fn audit_log_verification_is_forbidden_to_tenant_auditor() {
     let otto = create_user(&Client::start("carol").await, "otto", "acme", Role::Auditor).await;
     for path in ["/v1/audit/logs", "/v1/audit/verification"] {
         let refused = otto.get(path).await;
@@ -213,7 +213,7 @@ async fn first_log_review_after_upgrade_or_restore_overlaps_previous_review() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delivery_list_returns_503_while_ledger_is_flushed() {
+async fn listing_disclosures_returns_503_during_disclosure_log_flush() {
     let carol = Client::start("carol").await;
     let flush_guard = carol.node.lock_ledger().await;
     assert_eq!(carol.get("/v1/deliveries").await.status, 503);

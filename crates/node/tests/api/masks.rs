@@ -58,7 +58,7 @@ async fn keys_by_page(client: &Client, list: &str, member: &str) -> Vec<String> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn index_containing_hidden_field_is_usable_for_visible_leading_columns() {
+async fn caller_can_query_index_prefix_when_later_column_is_masked() {
     let (alice, mia) = start_with_people(json!({"add_indexes": [["city", "salary"], ["salary"]]})).await;
     for (key, city, salary) in
         [("a", "Bern", 3), ("b", "Bern", 1), ("c", "Bern", 2), ("d", "Aarau", 9), ("e", "Chur", 0)]
@@ -134,7 +134,7 @@ async fn hidden_field_change_creates_no_visible_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hidden_field_defaults_and_constraints_apply_only_to_new_records() {
+async fn overwrite_applies_default_of_masked_field_only_to_new_records() {
     let (alice, mia) =
         start_with_people(json!({"change_fields": [{"name": "salary", "kind": "int", "default": 7}]})).await;
     let overwrite = async |key: &str| {
@@ -233,7 +233,7 @@ async fn waiting_feed_request_fails_after_grant_is_revoked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn table_swap_reveals_no_keys_to_admin() {
+async fn table_swap_does_not_reveal_whether_record_key_exists() {
     let (alice, _) = start_with_people(json!({"history_days": 1})).await;
     let tara = alice.add_user("tara", "acme", Grant::unrestricted(Role::TenantAdmin)).await;
     let erase = async |table: &str| {

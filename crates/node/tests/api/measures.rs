@@ -62,7 +62,7 @@ async fn set_audit_retention(carol: &Client, days: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn measures_of_new_cluster_lack_evidence_and_show_next_steps() {
+async fn new_cluster_satisfies_no_measure_that_needs_evidence() {
     let carol = Client::start("carol").await;
     let controls = expect_ok(&carol.get("/v1/controls").await);
     assert_eq!(
@@ -111,7 +111,7 @@ async fn measure_needs_recent_results_from_every_region() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn measure_uses_latest_evidence_and_hides_provider_details_from_tenants() {
+async fn compliance_measure_uses_latest_evidence() {
     const NAME: &str = "process/subject=incident-management/review";
     let carol = Client::start("carol").await;
     let process =
@@ -163,7 +163,7 @@ async fn risk_exception_needs_approval_and_never_marks_measure_satisfied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failing_measure_is_audited_once_and_recorded_as_gap() {
+async fn failing_measure_is_recorded_once_as_compliance_gap() {
     let carol = Client::start("carol").await;
     let break_count = async || {
         let list = expect_ok(&carol.get("/v1/audit/entries?action=control.break").await);

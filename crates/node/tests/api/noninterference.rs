@@ -106,14 +106,14 @@ fn responses_do_not_depend_on_data_hidden_from_caller() {
 }
 
 #[test]
-fn record_responses_do_not_depend_on_hidden_data_across_seeds() {
+fn record_api_leaks_no_hidden_data_in_random_histories() {
     for seed in 2..6 {
         assert_same(seed, &paired_exchanges(seed, &["anton"], |route| route.operation["tags"][0] == "records"));
     }
 }
 
 #[test]
-fn noninterference_test_stores_differ_for_unrestricted_caller() {
+fn noninterference_check_detects_differences_visible_to_caller() {
     let pairs = paired_exchanges(1, &["bob"], |route| route.serves_data() && route.method == "GET");
     for route in ["records", "records/{key}", "records/{key}/versions", "changes", "export"] {
         let route = format!("GET /tables/{{table}}/{route}");

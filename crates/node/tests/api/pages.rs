@@ -42,7 +42,7 @@ fn pagination_returns_all_records_for_any_page_size() {
 
 // Invariant (tenants): A page token works only for its user, list and parameters.
 #[tokio::test(start_paused = true)]
-async fn page_token_is_bound_to_user_list_and_parameters() {
+async fn page_token_is_valid_only_for_original_user_and_query() {
     let client = Client::start("alice").await;
     client.create_table("notes").await;
     for key in ["secret-a", "secret-b"] {

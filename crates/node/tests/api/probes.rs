@@ -74,7 +74,7 @@ fn stored_result(client: &Client, probe: &str) -> Option<bool> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_probes_pass_twice_without_raising_alerts() {
+async fn compliance_probes_are_repeatable_and_raise_no_alerts() {
     let (rules, errors) = detection::rules::load_dir("../../cluster/rules".as_ref());
     assert!(errors.is_empty(), "{errors:?}");
     let [client] =
@@ -102,7 +102,7 @@ async fn all_probes_pass_twice_without_raising_alerts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_probe_setup_succeeds_when_customer_has_the_same_login() {
+async fn probe_setup_leaves_customer_account_with_same_login_untouched() {
     let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
     let customer = eu.add_user("probe-agent", "acme", Grant::unrestricted(Role::Reader)).await;
     let (first, second) = tokio::join!(set_up(&eu), set_up(&us));
@@ -115,7 +115,7 @@ async fn concurrent_probe_setup_succeeds_when_customer_has_the_same_login() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn probe_fails_without_safeguard_and_passes_after_repair() {
+async fn compliance_probe_fails_while_its_protection_is_disabled() {
     let client = start(PlantedDefect::NONE).await;
     let tenant = probe_tenant(&client);
     let draft = || AuditDraft::new(audit::Action::ConfigUpdate);
@@ -156,7 +156,7 @@ async fn probe_detects_broken_access_check_and_stores_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recording_probe_fails_without_audited_playback_or_root_key() {
+async fn recording_compliance_probe_fails_if_playback_is_not_audited() {
     let client = start(PlantedDefect::from(recordings::defects::LISTEN_UNRECORDED)).await;
     let result = run_probes(&client, &["tom-2.5"]).await.remove(0);
     assert_eq!(result.state, CheckState::Failed, "{}", result.detail);
@@ -171,7 +171,7 @@ async fn recording_probe_fails_without_audited_playback_or_root_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn probes_avoid_lockout_and_skip_locked_accounts() {
+async fn wrong_password_probe_does_not_lock_out_its_own_account() {
     let client = start(PlantedDefect::NONE).await;
     let attempt = async || client.topics.prober.attempt(find_probe("wrong-password").unwrap()).await.unwrap().state;
     for _ in 0..11 {
@@ -230,7 +230,7 @@ async fn month_old_probe_credentials_are_rotated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn probe_setup_needs_approval_and_explains_invalid_requests() {
+async fn compliance_probe_setup_requires_approval() {
     let carol = Client::start("carol").await;
     assert_refused(&carol.post(PROBES, json!({})).await, 409, "holdfast controls setup");
     assert_refused(&carol.post(PROBES, json!({"names": ["nothing"]})).await, 422, "no probe or measure");
@@ -246,7 +246,7 @@ async fn probe_setup_needs_approval_and_explains_invalid_requests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_planted_defect_makes_its_compliance_measures_fail() {
+async fn injected_defects_fail_the_expected_compliance_measures() {
     let table: toml::Table = include_str!("../../../../cluster/controls/sample/breaks.toml").parse().unwrap();
     for row in table["planted"].as_array().unwrap() {
         let [defect, check, measures] = ["by", "check", "measures"].map(|key| row[key].as_str().unwrap());

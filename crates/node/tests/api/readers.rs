@@ -23,7 +23,7 @@ async fn reads_by(alice: &Client, account: &str) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_report_includes_every_read_route_but_only_subject_records() {
+async fn subject_access_history_includes_reads_through_every_route() {
     let alice = Client::start("alice").await;
     let position = open_subject_request(&alice).await;
     let bob = alice.as_user("bob");
@@ -51,7 +51,7 @@ async fn readers_report_includes_every_read_route_but_only_subject_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_report_includes_table_copies_and_marks_uncertain_reads() {
+async fn subject_access_history_includes_reads_of_table_copies() {
     let alice = Client::start("alice").await;
     open_subject_request(&alice).await;
     let bob = alice.as_user("bob");
@@ -74,7 +74,7 @@ async fn readers_report_includes_table_copies_and_marks_uncertain_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_readers_report_is_paginated() {
+async fn subject_access_history_is_paginated() {
     let alice = Client::start("alice").await;
     open_subject_request(&alice).await;
     let read = |number: usize| {
@@ -96,7 +96,7 @@ async fn long_readers_report_is_paginated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_report_searches_all_regions_and_identifies_unreachable_ones() {
+async fn subject_access_history_covers_all_reachable_regions() {
     let network = MemoryNetwork::new(7);
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
     open_subject_request(&eu).await;
@@ -115,7 +115,7 @@ async fn readers_report_searches_all_regions_and_identifies_unreachable_ones() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn playback_of_purged_recording_is_reported_as_uncertain() {
+async fn subject_access_history_includes_playbacks_of_purged_recordings() {
     const BUCKET: &str = "/v1/tenants/acme/buckets/audio";
     let alice = Client::start("alice").await;
     open_subject_request(&alice).await;

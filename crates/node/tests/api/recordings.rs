@@ -71,7 +71,7 @@ async fn recording_versions_support_pagination_byte_ranges_and_legal_holds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn recording_upload_rejects_content_range_precondition_and_empty_body() {
+async fn recording_upload_rejects_unsupported_headers_and_empty_body() {
     let alice = Client::start("alice").await;
     create_bucket(&alice).await;
     let first = upload(&alice, NAME, "audio/wav", b"sound").await;
@@ -86,7 +86,7 @@ async fn recording_upload_rejects_content_range_precondition_and_empty_body() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn playback_link_is_session_bound_and_never_serves_active_content() {
+async fn playback_link_never_serves_html_or_svg_inline() {
     let alice = Client::start("alice").await;
     create_bucket(&alice).await;
     upload(&alice, NAME, "Audio/WAV; rate=8000", &sample_audio()).await;

@@ -56,7 +56,7 @@ async fn isolated_region_enforces_restrictions_and_refuses_to_lift_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn table_copy_keeps_categories_and_restrictions() {
+async fn data_protection_rules_also_apply_to_table_copy() {
     let alice = Client::start("alice").await;
     let records = "/v1/tenants/acme/tables/before/records";
     set_up_protections(&alice, "eu").await;
@@ -79,7 +79,7 @@ async fn legal_hold_blocks_subject_erasure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn change_feed_omits_fields_outside_agreement_and_restricted_records() {
+async fn change_feed_omits_data_that_may_not_be_processed() {
     let alice = Client::start("alice").await;
     let changes = format!("{CALLS}/changes?wait=0");
     let token = alice.get(&changes).await.header("holdfast-session").to_owned();

@@ -31,7 +31,7 @@ fn entry_ids(response: &TestResponse) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn register_lets_admins_write_owners_attest_and_users_acknowledge() {
+async fn register_actions_are_limited_by_role() {
     let alice = Client::start("alice").await;
     let policy = json!({"fields": {"Subject": "Workplace", "required": "TRUE"}});
     assert_refused(&put_entry(&alice.as_user("bob"), "policy/desk", policy.clone()).await, 403, "forbidden");
@@ -154,7 +154,7 @@ async fn reimport_never_extends_vulnerability_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_published_register_entries_and_enquiries_are_visible_across_tenants() {
+async fn tenant_sees_only_published_compliance_entries_of_platform() {
     let carol = Client::start("carol").await;
     let alice = carol.as_user("alice");
     for (id, role) in [("hoster", "sub-processor"), ("lawyer", "recipient")] {

@@ -81,7 +81,7 @@ async fn tenant_compliance_documents_mention_no_other_tenant() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trestle_validator_accepts_oscal_export_and_rejects_corrupted_one() {
+async fn oscal_export_passes_external_validator() {
     let carol = Client::start("carol").await;
     let folder = tempfile::tempdir().unwrap();
     let trestle = |arguments: &[&str]| {
@@ -109,7 +109,7 @@ async fn trestle_validator_accepts_oscal_export_and_rejects_corrupted_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn evidence_bundle_is_countersigned_only_by_reachable_region() {
+async fn evidence_bundle_verification_needs_other_regions_countersignature() {
     let network = MemoryNetwork::new(7);
     let ([eu, us], keys) = start_two_regions(&network).await;
     let bundle = export(&eu, "evidence").await.bytes;
@@ -140,7 +140,7 @@ async fn audit_log_countersigning_stops_when_idle_and_resumes_after_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn forked_audit_log_is_not_countersigned_until_new_incarnation() {
+async fn other_region_refuses_to_countersign_forked_audit_log() {
     let ([eu, us], keys) = start_two_regions(&MemoryNetwork::new(7)).await;
     export(&eu, "evidence").await;
     // The witness now remembers another log of that size, as if the region had rewritten its own.

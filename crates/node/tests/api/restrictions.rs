@@ -83,7 +83,7 @@ async fn restricted_record_outlasts_table_retention() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restricted_record_prevents_dropping_table_or_swapping_with_unrelated_table() {
+async fn table_cannot_be_dropped_while_data_subject_restriction_applies() {
     let alice = Client::start("alice").await;
     open_subject_request(&alice).await;
     take_step(&alice, "restrict").await;
@@ -103,7 +103,7 @@ async fn restricted_record_prevents_dropping_table_or_swapping_with_unrelated_ta
 }
 
 #[tokio::test(start_paused = true)]
-async fn restricted_record_keeps_dropped_table_restorable() {
+async fn dropped_table_is_not_purged_while_it_has_restricted_record() {
     let alice = Client::start("alice").await;
     open_subject_request(&alice).await;
     send_ok(&alice, &format!("DELETE {CALLS}"), Null).await;
@@ -116,7 +116,7 @@ async fn restricted_record_keeps_dropped_table_restorable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn change_feed_delivers_each_restriction_change_once_if_requested() {
+async fn change_feed_can_include_record_restriction_changes() {
     let alice = Client::start("alice").await;
     open_subject_request(&alice).await;
     let limited = alice.add_user("lim", "acme", alice.limited_grant(identity::Role::Reader, &[("calls", "a")])).await;
@@ -143,7 +143,7 @@ async fn change_feed_delivers_each_restriction_change_once_if_requested() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restricting_records_returns_regions_that_have_not_confirmed() {
+async fn record_restriction_response_lists_unconfirmed_regions() {
     let network = transport::MemoryNetwork::new(7);
     let [eu, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
     open_subject_request(&eu).await;

@@ -70,7 +70,7 @@ async fn removing_access_group_revokes_its_grants_permanently() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn granted_roles_follow_names_of_swapped_tables() {
+async fn grants_follow_table_name_after_swap() {
     let globex = Globex::start().await;
     set_roles(&globex, "calls", json!({"role": "agent"})).await;
     globex.send_ok("ada", "PATCH /v1/tenants/globex/tables/calls", json!({"swap_with": "payroll"})).await;
@@ -108,7 +108,7 @@ async fn separation_of_duties_is_enforced_however_roles_are_assigned() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_separation_of_duties_withholds_later_role() {
+async fn new_separation_of_duties_rule_suspends_conflicting_role() {
     let globex = Globex::start().await;
     globex.send_ok("ada", "PATCH /v1/users/pat", json!({"grants": [{"role": "reader"}, {"role": "auditor"}]})).await;
     globex.send_ok("pat", "GET /v1/audit/entries?limit=1", Null).await;
@@ -120,7 +120,7 @@ async fn new_separation_of_duties_withholds_later_role() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn directly_assigned_roles_need_attestations_required_by_policy() {
+async fn directly_assigned_role_is_withheld_until_nda_is_on_record() {
     let globex = Globex::start().await;
     globex.send_ok("ada", "PATCH /v1/users/pat", json!({"grants": [{"role": "reader"}]})).await;
     assert_eq!(globex.read_record("pat", "payroll").await, Some(payroll_fields()));
@@ -153,7 +153,7 @@ async fn tenant_wide_roles_cannot_be_limited_to_tables() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reapplied_access_policy_covers_same_fields_after_renaming() {
+async fn access_policy_follows_renamed_fields() {
     let globex = Globex::start().await;
     let rename = "PATCH /v1/tenants/globex/tables/payroll";
     let outdated = globex.policy().await;
@@ -170,7 +170,7 @@ async fn reapplied_access_policy_covers_same_fields_after_renaming() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn service_account_whose_owner_left_works_but_cannot_rotate_secret() {
+async fn orphaned_service_account_needs_new_owner_to_rotate_secret() {
     let globex = Globex::start().await;
     assert_eq!(globex.service_account("billing").await["needs_new_secret"], false);
     globex.send_ok("ada", "PATCH /v1/users/sam", json!({"left": true})).await;
@@ -241,7 +241,7 @@ async fn platform_actions_appear_in_tenant_audit_log() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn group_owner_sees_members_and_member_sees_custom_role() {
+async fn access_group_owner_can_list_its_members() {
     let globex = Globex::start().await;
     globex.grant("otto", "clerks").await;
     let list = globex.send_ok("olga", "GET /v1/access/requests?of=all", Null).await;
@@ -253,7 +253,7 @@ async fn group_owner_sees_members_and_member_sees_custom_role() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn access_request_without_approver_has_warning() {
+async fn access_request_warns_when_no_approver_is_available() {
     let globex = Globex::start().await;
     assert_eq!(expect_ok(&globex.request_access("sam", "calls").await)["warnings"], json!([]));
     globex.send_ok("ada", "PATCH /v1/users/sue", json!({"disabled": true})).await;
@@ -263,7 +263,7 @@ async fn access_request_without_approver_has_warning() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn custom_role_keeps_name_that_became_builtin() {
+async fn existing_custom_role_overrides_new_builtin_role_of_same_name() {
     let globex = Globex::start().await;
     let mut policy = globex.policy().await;
     policy["roles"]["custodian"] = json!({"like": "reader"});

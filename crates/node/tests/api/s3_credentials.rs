@@ -37,7 +37,7 @@ async fn s3_access_key_acts_as_session_until_logout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn session_without_mfa_gets_playback_tickets_but_no_s3_credentials() {
+async fn s3_credentials_require_session_with_mfa() {
     let mut bob = Client::start("bob").await;
     let node = bob.node.clone();
     let id = model::SessionId::new([1; 16]);

@@ -23,7 +23,7 @@ async fn start_with_grants_safeguard() -> Globex {
 }
 
 #[tokio::test(start_paused = true)]
-async fn admin_role_ends_when_grant_is_revoked_and_is_recoverable() {
+async fn revoking_admin_grant_removes_admin_rights() {
     let globex = start_with_grants_safeguard().await;
     let appoint =
         |actor| globex.send(actor, "POST /v1/users", new_user("nia", "globex", json!([{"role": "tenant-admin"}])));
@@ -49,7 +49,7 @@ async fn admin_role_ends_when_grant_is_revoked_and_is_recoverable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn owner_requests_but_cannot_approve_service_account_grant() {
+async fn owner_cannot_approve_access_for_own_service_account() {
     let globex = start_with_grants_safeguard().await;
     let mut account = new_service_account("dialler", json!([{"role": "soc"}]));
     assert_refused(&globex.send("hal", "POST /v1/programs", account.clone()).await, 403, "--service-account dialler");
@@ -77,7 +77,7 @@ async fn owner_requests_but_cannot_approve_service_account_grant() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn grants_safeguard_forbids_duplicate_accounts_old_passwords_and_self_review() {
+async fn stricter_account_rules_apply_when_roles_require_grants() {
     let globex = start_with_grants_safeguard().await;
     globex.send_ok("ada", "POST /v1/users", new_user("nia", "globex", json!([]))).await;
     let mut duplicate = new_user("nia2", "globex", json!([]));
@@ -114,7 +114,7 @@ async fn sessions_stay_revoked_after_tenant_restore() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn read_budget_safeguard_masks_card_numbers_and_refuses_excess_reads() {
+async fn reads_beyond_record_quota_of_account_are_refused() {
     let alice = start_with_recipients().await;
     enable_safeguard(&alice, "budgets").await;
     put_attested_entry(&alice, "acme", ("budget", "alice"), "records=3").await;
@@ -138,7 +138,7 @@ async fn read_budget_safeguard_masks_card_numbers_and_refuses_excess_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn agreed_retention_purges_all_but_exempt_tables() {
+async fn records_expire_per_processing_agreement_unless_table_is_exempt() {
     let alice = start_with_recipients().await;
     let agree = async |extra_terms: &str| {
         put_attested_entry(
@@ -188,7 +188,7 @@ async fn empty_tenant_affects_no_compliance_measure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn release_needs_tester_signed_reports_for_its_binary() {
+async fn release_requires_signed_test_reports_for_the_same_binary() {
     let carol = Client::start("carol").await;
     let [key, unknown_key] = [1, 2].map(|byte| keyring::SigningKey::from_seed(keyring::Secret::from_bytes([byte; 32])));
     let fields = json!({"fields": {"key": key.verifying_key().to_base64()}});

@@ -274,12 +274,12 @@ fn assert_finds_leaks(scope: StrictScope, defect: PlantedDefect, starts: &[(&str
 
 // Invariant (access): In a strict tenant that is set up, no single account reaches a value without a second person.
 #[test]
-fn no_account_alone_can_gain_data_access_in_strict_tenant() {
+fn tenant_strict_mode_stops_single_account_from_escalating_access() {
     assert_no_leak(StrictScope::Tenant, &START_ACCOUNTS);
 }
 
 #[test]
-fn no_account_alone_can_gain_data_access_in_strict_cluster() {
+fn cluster_strict_mode_stops_single_account_from_escalating_access() {
     assert_no_leak(StrictScope::Cluster, &START_ACCOUNTS);
 }
 
@@ -290,7 +290,7 @@ fn delegating_account_management_gives_platform_no_data_access() {
 }
 
 #[test]
-fn leak_search_finds_every_known_leak_without_strict_mode() {
+fn privilege_escalation_fuzzer_finds_known_paths_without_strict_mode() {
     let expected = [
         LeakPath::ServiceAccount,
         LeakPath::Secret,
@@ -304,7 +304,7 @@ fn leak_search_finds_every_known_leak_without_strict_mode() {
 }
 
 #[test]
-fn leak_search_finds_planted_unapproved_credential_reset() {
+fn privilege_escalation_fuzzer_finds_injected_credential_reset_bug() {
     assert_finds_leaks(
         StrictScope::Tenant,
         PlantedDefect::from(iam::defects::RESET_UNREVIEWED),
@@ -314,7 +314,7 @@ fn leak_search_finds_planted_unapproved_credential_reset() {
 }
 
 #[test]
-fn leak_search_covers_or_exempts_every_mutating_route() {
+fn privilege_escalation_fuzzer_accounts_for_every_mutating_route() {
     let mut mutating = BTreeSet::new();
     for (path, item) in OPENAPI["paths"].as_object().unwrap() {
         let methods = item.as_object().unwrap().keys().filter(|method| *method != "get");

@@ -50,7 +50,7 @@ fn audited_resources(client: &Client, action: &str) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn site_visits_are_checked_once_against_grants_of_that_time() {
+async fn badge_events_are_checked_against_grants_valid_at_the_time() {
     let carol = Client::start("carol").await;
     let ann = carol.add_user("ann", "platform", Grant::unrestricted(Role::Auditor)).await;
     let group = json!({"owner": "carol", "roles": [], "emergency_hours": 4});
@@ -108,7 +108,7 @@ async fn site_visits_are_checked_once_against_grants_of_that_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn future_dated_site_visit_is_counted_once_at_receipt_time() {
+async fn future_dated_badge_event_is_recorded_at_time_of_receipt() {
     let carol = Client::start("carol").await;
     put_entry(&carol, "site", "fra1", &[("type", "server")]).await;
     let before_ms = next_time(&carol).await;
@@ -126,7 +126,7 @@ async fn future_dated_site_visit_is_counted_once_at_receipt_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn site_entries_are_validated_and_hidden_from_tenants() {
+async fn physical_sites_are_hidden_from_tenants() {
     let carol = Client::start("carol").await;
     put_entry(&carol, "site", "fra1", &[("type", "server")]).await;
     let attested = carol.post("/v1/registers/site/fra1/evidence", json!({"topic": "Entry Review"})).await;
@@ -138,7 +138,7 @@ async fn site_entries_are_validated_and_hidden_from_tenants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_badge_reader_and_sensor_spike_are_audited_once() {
+async fn badge_reader_outage_and_sensor_alarm_are_each_audited_once() {
     let carol = Client::start("carol").await;
     put_entry(&carol, "site", "fra1", &[("type", "server"), ("reader_silence", "10s")]).await;
     put_entry(&carol, "sensor", "t1", &[("site", "fra1"), ("quantity", "temperature"), ("max", "27")]).await;

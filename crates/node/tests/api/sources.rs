@@ -21,7 +21,7 @@ async fn wait_for_degradations(client: &Client) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fields_missing_from_event_source_mark_rules_inactive_and_are_audited() {
+async fn rules_are_reported_inactive_when_events_lack_required_fields() {
     let carol = Client::start("carol").await;
     let inactive_rules = async || carol.get(SOURCES).await.json()["unfed"].clone();
     let all_missing =
@@ -59,7 +59,7 @@ async fn event_source_report_shows_falling_parse_rate_per_tenant() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn host_that_stops_sending_events_is_audited() {
+async fn audit_log_reports_host_that_stops_sending_events() {
     let carol = Client::start("carol").await;
     for minute in 0..27 {
         for host in if minute < 17 { &["a", "b"][..] } else { &["a"] } {

@@ -62,7 +62,7 @@ async fn get_proposal(globex: &Globex, id: u64) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn access_workflow_bypasses_succeed_and_are_audited_without_strict_mode() {
+async fn access_approval_bypass_is_audited_when_strict_mode_is_off() {
     let globex = Globex::start().await;
     let mut count = globex.audit_events("action=access.bypass").await.len();
     globex.send_ok("ada", "POST /v1/users", new_user("ned", "globex", json!([]))).await;
@@ -79,7 +79,7 @@ async fn access_workflow_bypasses_succeed_and_are_audited_without_strict_mode() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn strict_mode_refuses_workflow_bypasses_or_requires_approval() {
+async fn strict_mode_prevents_bypassing_access_approval() {
     let globex = Globex::start_strict().await;
     for (login, request, body, _, refusal) in bypasses(&globex).await {
         assert_refused(&globex.send(login, request, body).await, 403, refusal);
@@ -110,7 +110,7 @@ async fn actions_that_grant_no_rights_need_no_approval() {
 
 // Invariant (access): An approval works once.
 #[tokio::test(start_paused = true)]
-async fn approved_proposal_lets_its_request_succeed_once() {
+async fn approved_proposal_authorises_its_request_only_once() {
     let globex = Globex::start_strict().await;
     let reset = || json!({"password": INITIAL_PASSWORD});
     let id = globex.propose("ada", PATCH_MIA, reset()).await;
@@ -174,7 +174,7 @@ async fn proposal_needs_approver_of_same_tenant_other_than_author() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn withdrawn_or_refused_proposal_is_final() {
+async fn withdrawn_or_refused_proposal_cannot_be_approved() {
     let globex = Globex::start_strict().await;
     for (id, actor) in [(1, "ada"), (2, "carl")] {
         assert_eq!(globex.propose("ada", ROTATE_SECRET, Null).await, id);
@@ -196,7 +196,7 @@ async fn service_account_owner_change_needs_approval() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scim_needs_approval_to_change_sso_name_of_group_member() {
+async fn scim_rename_of_group_member_needs_approval_in_strict_mode() {
     let globex = Globex::start_strict().await;
     let replace = |path: &str, value: Value| json!({"Operations": [{"op": "replace", "path": path, "value": value}]});
     let patch = "PATCH /scim/v2/Users/mia";
@@ -262,7 +262,7 @@ async fn scim_client_whose_owner_left_can_only_disable_accounts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scim_client_with_unattested_owner_can_still_disable_accounts() {
+async fn scim_client_can_disable_accounts_even_if_its_owner_is_unverified() {
     let globex = Globex::start_strict().await;
     globex.send_ok("hal", "PATCH /v1/access/people/ada", json!({"withdrawn": ["identity"]})).await;
     assert_refused(
@@ -292,7 +292,7 @@ async fn nobody_approves_one_access_request_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_approves_proposals_of_tenant_without_other_approvers() {
+async fn platform_admin_can_approve_proposal_if_tenant_has_no_other_approver() {
     let globex = Globex::start_strict().await;
     for login in ["hal", "olga", "carl"] {
         globex.send_ok("ada", &format!("PATCH /v1/users/{login}"), json!({"disabled": true})).await;
@@ -307,7 +307,7 @@ async fn platform_approves_proposals_of_tenant_without_other_approvers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_may_create_only_first_admin_of_strict_tenant() {
+async fn platform_admin_may_create_only_first_admin_of_strict_mode_tenant() {
     let globex = Globex::start().await;
     globex.send_ok("carol", "POST /v1/tenants", json!({"name": "initech"})).await;
     globex.send_ok("carol", "PATCH /v1/tenants/initech/strict", json!({"enabled": true})).await;
@@ -327,7 +327,7 @@ async fn platform_may_create_only_first_admin_of_strict_tenant() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delegated_platform_manages_accounts_under_tenant_rules() {
+async fn platform_manages_strict_tenant_accounts_only_when_delegated() {
     let globex = Globex::start_strict().await;
     let delegate = |hours: u32| json!({"delegate_accounts_hours": hours});
     assert_refused(&globex.send("carol", PATCH_STRICT, delegate(2)).await, 403, "only the tenant itself");
@@ -376,7 +376,7 @@ async fn strict_mode_requires_second_factor_to_read_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cluster_wide_strict_mode_applies_to_all_tenants_and_first_admin() {
+async fn tenants_cannot_opt_out_of_cluster_wide_strict_mode() {
     let globex = Globex::start().await;
     globex.send_ok("carol", "PATCH /v1/tenants/platform/strict", json!({"enabled": true})).await;
     let create = globex.send("carol", "POST /v1/tenants", json!({"name": "initech"})).await;
@@ -386,7 +386,7 @@ async fn cluster_wide_strict_mode_applies_to_all_tenants_and_first_admin() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn enabling_strict_mode_withholds_the_roles_listed_in_its_preview() {
+async fn strict_mode_preview_lists_roles_that_will_be_suspended() {
     let globex = Globex::start().await;
     globex.send_ok("ada", "PATCH /v1/users/pat", json!({"grants": [{"role": "reader"}]})).await;
     globex.send_ok("ada", "PATCH /v1/programs/billing", json!({"networks": []})).await;

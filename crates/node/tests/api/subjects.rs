@@ -107,7 +107,7 @@ async fn overdue_data_subject_request_fails_compliance_check() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn owner_of_open_subject_request_may_paginate_without_recipient() {
+async fn handler_of_open_data_subject_request_may_page_through_table() {
     let globex = start_with_request().await;
     put_entry(&globex, "ada", "categories/payroll", json!({"*": "contact"})).await;
     globex.send_ok("ada", "PUT /v1/registers/agreement/dpa", agreement(&globex, DAY_MS)).await;
@@ -162,7 +162,7 @@ fn match_lines(request: &Value) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subject_search_matches_must_be_decided_before_erasure() {
+async fn data_subject_erasure_is_refused_until_search_matches_are_reviewed() {
     let globex = start_with_calls().await;
     let result = globex.send_ok("mia", TAKE_STEP, find_step()).await;
     assert_eq!(
@@ -180,7 +180,7 @@ async fn subject_search_matches_must_be_decided_before_erasure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn declared_identifier_fields_decide_subject_matches_and_detect_reimport() {
+async fn data_subject_match_in_identifier_field_needs_no_review() {
     let globex = start_with_calls().await;
     put_entry(&globex, "ada", "identifiers/people", json!({"fields": "number"})).await;
     let result =
@@ -197,7 +197,7 @@ async fn declared_identifier_fields_decide_subject_matches_and_detect_reimport()
 }
 
 #[tokio::test(start_paused = true)]
-async fn removing_subject_search_match_removes_matches_that_reference_it() {
+async fn removing_record_from_subject_request_also_drops_referencing_records() {
     let globex = start_with_calls().await;
     globex.send_ok("mia", TAKE_STEP, find_step()).await;
     let remaining = globex.send_ok("mia", TAKE_STEP, json!({"step": "remove", "records": {"people": ["c-9"]}})).await;
@@ -233,7 +233,7 @@ async fn subject_search_match_in_hidden_field_reveals_no_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restriction_prevents_export_and_erasure_by_other_subject_requests() {
+async fn record_restriction_blocks_other_data_subject_requests() {
     let globex = start_with_request().await;
     let second = "POST /v1/subject-requests/t-2";
     globex.send_ok("ada", TAKE_STEP, step("restrict")).await;
@@ -261,7 +261,7 @@ async fn transact(globex: &Globex, operations: Value) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subject_search_rechecks_changed_records_and_remembers_erased_keys() {
+async fn data_subject_erasure_is_refused_if_search_results_are_stale() {
     let globex = start_with_calls().await;
     let find = json!({"step": "find", "values": ["4711"]});
     put_entry(&globex, "ada", "identifiers/people", json!({"fields": "number"})).await;
@@ -332,7 +332,7 @@ async fn closing_subject_request_after_refused_erasure_needs_confirmation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subject_search_leaves_record_referencing_another_person_undecided() {
+async fn data_subject_match_that_references_another_person_needs_review() {
     let globex = start_with_calls().await;
     let add_reference = json!({"add_fields": [{"name": "other", "kind": "text", "references": "people"}]});
     let path = "/v1/tenants/globex/tables/talks";

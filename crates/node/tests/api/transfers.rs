@@ -92,7 +92,7 @@ async fn exports_to_recipients_are_authorised_masked_and_logged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn data_delivery_is_listed_while_ledger_is_being_flushed() {
+async fn export_stays_listed_while_transfer_log_is_being_flushed() {
     let alice = start_with_recipients().await;
     expect_ok(&export(&alice, RECORD, "bank").await);
     let (flushed, listed) = futures::future::join(alice.node.flush_ledger(), deliveries(&alice, "")).await;
@@ -110,7 +110,7 @@ async fn paginating_whole_table_counts_as_export_and_requires_recipient() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn record_of_processing_shows_differences_from_agreement() {
+async fn gdpr_processing_record_flags_deviations_from_agreed_processing() {
     let alice = start_with_recipients().await;
     expect_ok(&export(&alice, RECORD, "bank").await);
     assert_eq!(export(&alice, RECORD, "printer").await.status, 403);
@@ -174,7 +174,7 @@ fn notification(topic: Topic, tenant: &str) -> Notification {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sink_gets_only_permitted_masked_alerts_but_every_on_call_page() {
+async fn external_sink_receives_only_data_permitted_for_its_recipient() {
     let alice = start_with_recipients().await;
     let pager = Arc::new(MockPager::default());
     let egress = Egress::default();
@@ -207,7 +207,7 @@ async fn sink_gets_only_permitted_masked_alerts_but_every_on_call_page() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sending_platform_event_about_tenant_is_logged_for_that_tenant() {
+async fn platform_event_sent_to_sink_appears_in_affected_tenants_transfer_log() {
     let carol = Client::start("carol").await;
     put_attested_entry(&carol, "platform", ("nda", "n"), "categories=security-events").await;
     put_attested_entry(

@@ -62,7 +62,7 @@ async fn reading_record_values_in_audit_log_is_audited_as_query() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_reading_audit_log_without_values_is_audited_as_view() {
+async fn audit_log_read_that_reveals_no_values_logs_no_record_query() {
     let alice = Client::start("alice").await;
     for key in ["k", "l"] {
         put(&alice, "calls", key, json!({"b": "x"})).await;
@@ -82,7 +82,7 @@ async fn platform_reading_audit_log_without_values_is_audited_as_view() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn limited_auditor_sees_only_granted_fields() {
+async fn auditor_with_field_level_grant_sees_only_granted_fields() {
     let alice = Client::start("alice").await;
     alice.create_table("payroll").await;
     put(&alice, "calls", "both", json!({"a": 7, "b": "x"})).await;
@@ -113,7 +113,7 @@ async fn limited_auditor_sees_only_granted_fields() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn audit_log_hides_values_under_former_name_of_hidden_field() {
+async fn audit_log_masks_restricted_field_after_rename() {
     let alice = Client::start("alice").await;
     put(&alice, "calls", "k", json!({"a": 7, "b": "x"})).await;
     let limited = alice.add_user("lim", "acme", alice.limited_grant(Role::Auditor, &[("calls", "b")])).await;
@@ -124,7 +124,7 @@ async fn audit_log_hides_values_under_former_name_of_hidden_field() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn audit_log_hides_values_under_former_name_of_hidden_table() {
+async fn audit_log_masks_restricted_table_after_rename() {
     let alice = Client::start("alice").await;
     alice.create_table("payroll").await;
     put(&alice, "calls", "k", json!({"b": "x"})).await;
@@ -135,7 +135,7 @@ async fn audit_log_hides_values_under_former_name_of_hidden_table() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn platform_auditor_needs_delegation_and_mfa_for_strict_tenant_values() {
+async fn platform_auditor_needs_delegation_and_mfa_to_see_strict_tenant_data() {
     let globex = Globex::start_strict().await;
     let sees_marker = async |auditor: &Client| {
         let entries = audit_entries(auditor, "tenant=globex&action=record.put").await;
@@ -180,7 +180,7 @@ async fn threat_hunt_in_strict_tenant_needs_active_delegation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn audit_entry_for_opening_table_contains_grants_and_purposes() {
+async fn table_access_is_audited_with_grant_and_purpose() {
     let globex = Globex::start().await;
     globex.grant("mia", "calls").await;
     globex.read_record("mia", "payroll").await.unwrap();
@@ -189,7 +189,7 @@ async fn audit_entry_for_opening_table_contains_grants_and_purposes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn listing_duplicates_is_audited_as_record_reads() {
+async fn listing_records_with_duplicate_values_is_audited_as_read() {
     let alice = Client::start("alice").await;
     alter_calls(&alice, json!({"add_indexes": [["b"]]})).await;
     alice.wait_for_indexes(CALLS).await;

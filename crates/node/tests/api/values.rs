@@ -68,7 +68,7 @@ async fn invalid_parameter_error_gives_parameter_name_and_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn errors_never_claim_missing_record_exists() {
+async fn missing_precondition_error_does_not_imply_record_exists() {
     let client = Client::start("alice").await;
     for (method, body) in [("DELETE", Value::Null), ("PATCH", json!({"set": {"a": 1}}))] {
         let response = client.send_json(method, RECORD, &[], body.clone()).await;

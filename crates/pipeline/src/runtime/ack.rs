@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batch_is_acknowledged_once_all_branches_are_durable() {
+    fn batch_is_acknowledged_once_durable_on_every_pipeline_path() {
         let (done, mut acked) = oneshot::channel();
         let ack = BatchAck::new(Some(done));
         let first = BranchAck::new(&ack);
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn batch_is_not_acknowledged_if_one_branch_is_lost() {
+    fn batch_is_not_acknowledged_if_any_pipeline_branch_drops_it() {
         let (done, mut acked) = oneshot::channel();
         let ack = BatchAck::new(Some(done));
         let first = BranchAck::new(&ack);

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn empty_disk_buffer_read_leaves_pending_records_unconfirmed() {
+    async fn reading_past_end_of_disk_buffer_acknowledges_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let cipher = FileCipher::plain();
         let letters = DeadLetterStore::open(&folder.path().join("dead"), &cipher, 1 << 20).unwrap();

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn oversized_batch_enters_empty_queue() {
+    async fn empty_queue_accepts_batch_larger_than_its_capacity() {
         let (sender, mut receiver) = bounded(&Arc::default());
         let branch = BranchAck::new(&BatchAck::new(None));
         sender.send(records(EVENTS_MAX as usize + 1, 0), branch).await.unwrap();

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn batches_coalesce_until_size_timeout_or_end() {
+    async fn batches_are_combined_until_size_limit_timeout_or_end_of_stream() {
         let (sender, groups) = coalescing_channel(2, LINGER);
         let started = Instant::now();
         let mut groups = pin!(groups);
@@ -82,14 +82,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn zero_linger_coalesces_all_queued_batches() {
+    async fn queued_batches_are_coalesced_even_without_batching_delay() {
         let (sender, groups) = coalescing_channel(1_000, Duration::ZERO);
         (0..500).for_each(|number| sender.send((Vec::new(), number)).unwrap());
         assert_eq!(pin!(groups).next().now_or_never(), Some(Some((0..500).collect())));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stopped_stream_does_not_emit_partly_coalesced_batch() {
+    async fn stopping_pipeline_stream_discards_incomplete_batch() {
         let (sender, groups) = coalescing_channel(2, LINGER);
         let stop = watch::Sender::new(false);
         let mut groups = pin!(until_stop(groups, stop.subscribe()));

@@ -181,7 +181,7 @@ mod tests {
     use reqwest::header::HeaderValue;
 
     #[test]
-    fn only_invalid_request_http_statuses_are_permanent_errors() {
+    fn http_error_is_permanent_only_if_request_itself_is_invalid() {
         assert!([301, 401, 403, 404, 409, 410, 423, 429, 500, 503].into_iter().all(|status| !is_permanent(status)));
         assert!([400, 413, 415, 422].into_iter().all(is_permanent));
     }

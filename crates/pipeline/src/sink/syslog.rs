@@ -271,7 +271,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn line_round_trips_through_syslog_parser(subject in "[^ ]\\PC{0,40}", key in ".{0,40}", body in ".{0,80}") {
+        fn syslog_sink_output_round_trips_through_syslog_parser(subject in "[^ ]\\PC{0,40}", key in ".{0,40}", body in ".{0,80}") {
             let line = format_line(&sample_notification(&subject, &key, &body), 13, "-");
             prop_assert!(!line.contains(['\n', '\r', '\0']));
             let parsed = events::source::syslog::parse(line.as_bytes(), 0).unwrap();

@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn normalise_leaves_value_without_translation_unmapped() {
+    fn normalise_keeps_unknown_enum_value_as_unmapped_field() {
         let input = json!({"src": "10.0.0.1", "action": "quarantine", "at": 1_700_000_000});
         let fields = run(FIREWALL, SourceKind::Syslog, "", Some(input)).unwrap();
         assert_eq!((fields.get("disposition_id"), &fields["unmapped.action"]), (None, &json!("quarantine")));
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn dial_plan_corrects_call_destination() {
+    fn dial_plan_converts_dialled_number_to_international_format() {
         let line = "NOTICE: acc [acc.c:287]: acc_log_request(): ACC: call missed: timestamp=1781489099;\
                     method=INVITE;call_id=c;code=486;reason=Busy;src_user=2001;dst_user=8765550100";
         let fields = run("dial_plan = { country = '1', international = '011' }", SourceKind::Syslog, line, None);

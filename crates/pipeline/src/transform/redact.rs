@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn redact_removes_secret_from_derived_fields() {
+    fn redaction_removes_secret_from_derived_fields() {
         let request =
             r#"203.0.113.9 - - [15/Jun/2026:04:04:59 +0200] "GET /a?b=c&password=s3cret HTTP/1.1" 200 1 "-" "-""#;
         let hexadecimal = hex::encode_upper("db\0--password=s3cret");

@@ -93,7 +93,7 @@ mod tests {
     use events::SourceKind;
 
     #[test]
-    fn route_sends_record_to_matching_outputs_or_unmatched() {
+    fn route_transform_sends_event_to_every_matching_output() {
         let text = "ways.low = { n = [1, 2] }\nways.even = { n = [2, 4] }";
         let config: RouteConfig = toml::from_str(text).unwrap();
         assert_eq!(config.outputs(), ["even".into(), "low".into(), UNMATCHED.into()]);

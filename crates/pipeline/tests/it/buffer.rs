@@ -99,7 +99,7 @@ fn rewound_buffer_rereads_unconfirmed_records() {
 }
 
 #[test]
-fn buffer_with_damaged_cursor_rereads_all_records() {
+fn disk_buffer_with_damaged_cursor_rereads_all_records() {
     let folder = tempfile::tempdir().unwrap();
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();
     append_one(&mut buffer, b"one").unwrap();

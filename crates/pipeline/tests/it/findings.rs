@@ -98,7 +98,7 @@ fn incident_changes_convert_to_ocsf_findings_with_unique_keys() {
 }
 
 #[test]
-fn alert_joining_incident_is_notable_only_if_severity_rises() {
+fn added_alert_is_flagged_in_notification_only_if_incident_severity_rises() {
     let mut engine = IncidentEngine::new(EngineOptions::default());
     let mut step = |input: IncidentInput| {
         let mut effects = Vec::new();

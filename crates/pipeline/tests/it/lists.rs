@@ -57,7 +57,7 @@ fn gzip(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn enrich_flags_values_found_in_plain_list() {
+fn enrichment_matches_values_in_common_blocklist_formats() {
     for content in [
         "; Spamhaus DROP List\n; Expires: never\n198.51.100.0/24 ; SBL1\n203.0.113.0/25 ; SBL2\n",
         "#\n# a netset, 2 entries\n#\n198.51.100.1\r\n\r\n203.0.113.9 # seen twice\r\n203.0.113.9\r\n",
@@ -79,7 +79,7 @@ fn enrich_flags_values_found_in_plain_list() {
 }
 
 #[test]
-fn lookup_list_header_may_come_from_comment_or_settings() {
+fn lookup_list_column_names_come_from_comment_line_or_config() {
     let feed = "####\n# Some \"feed\n#\n# \"id\",\"ioc\",\"tags\"\n\"1\", \"203.0.113.9:443\", \"a,b\"\n\
                 \"2\", \"203.0.113.9:80\", \"c\"\n# Number of entries: 2\n";
     let commented = topology_with_list("l.csv", feed, "key = 'ioc'\nmatches = 'network'");
@@ -163,7 +163,7 @@ fn unknown_maxmind_database_column_is_rejected() {
 }
 
 #[test]
-fn enrich_looks_up_normalised_field_and_drops_forged_results() {
+fn enrich_can_look_up_address_parsed_from_syslog_line() {
     let topology = topology_with_list("l.txt", "203.0.113.9\n", "field = 'src_endpoint.ip'\nmatches = 'network'");
     let line = |address: &str| {
         let line =

@@ -104,7 +104,7 @@ fn all_audit_entries_are_valid_ocsf() {
 }
 
 #[test]
-fn syslog_is_valid_ocsf_even_without_user() {
+fn syslog_lines_normalise_to_valid_ocsf() {
     let lines = [
         "<38>Jun 15 02:04:59 h sshd[1]: Failed password for ann from 203.0.113.9 port 4 ssh2",
         "<38>Jun 15 02:04:59 h sshd[1]: Accepted publickey for ann from gate.example port 4 ssh2",
@@ -123,7 +123,7 @@ fn syslog_is_valid_ocsf_even_without_user() {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn real_server_log_is_valid_ocsf() {
+fn real_linux_syslog_sample_normalises_to_valid_ocsf() {
     let folder = std::env::var_os("HOLDFAST_TEST_DATA").expect("HOLDFAST_TEST_DATA is set");
     let path = Path::new(&folder).join("loghub/Linux_2k.log");
     assert!(path.is_absolute(), "HOLDFAST_TEST_DATA must be an absolute path");

@@ -103,7 +103,7 @@ async fn parquet_sink_acknowledges_events_after_writing_file() {
 }
 
 #[tokio::test]
-async fn parquet_sink_flushes_on_timeout_and_omits_filtered_events() {
+async fn parquet_sink_acknowledges_filtered_events_without_writing_file() {
     let folder = tempfile::tempdir().unwrap();
     let settings = "folder = 'lake'\nroll_seconds = 1\nwants = { tenants = ['acme'] }";
     let mut fixture = ParquetFixture::start(folder.path(), settings).await;

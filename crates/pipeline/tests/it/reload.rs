@@ -176,7 +176,7 @@ async fn reconfigured_listener_loses_no_lines() {
 }
 
 #[tokio::test]
-async fn phone_call_join_state_survives_reload_and_restart() {
+async fn partly_assembled_phone_call_survives_reload_and_restart() {
     let record = |to: &str, channel: &str, callee: &str| {
         format!(
             r#""","03023122001","{to}","x","","{channel}","{callee}","Dial","PJSIP/{to}@voipco","2026-06-15 07:59:56","2026-06-15 08:00:00","2026-06-15 08:05:00",304,300,"ANSWERED","DOCUMENTATION""#

@@ -404,7 +404,7 @@ buffer = { max_bytes = 16777216 }
 ";
 
 #[tokio::test]
-async fn converging_pipeline_paths_neither_lose_nor_duplicate_reread_events() {
+async fn reread_events_arrive_exactly_once_when_pipeline_branches_merge() {
     const EVENTS: usize = 2_000;
     let folder = tempfile::tempdir().unwrap();
     let lines: String = (0..EVENTS)
@@ -433,7 +433,7 @@ async fn converging_pipeline_paths_neither_lose_nor_duplicate_reread_events() {
 }
 
 #[tokio::test]
-async fn invalid_event_becomes_detector_dead_letter() {
+async fn event_that_detection_cannot_parse_becomes_dead_letter() {
     let folder = tempfile::tempdir().unwrap();
     let text = "[sources.lines]\ntype = 'file'\npaths = ['in.log']\nformat = 'ndjson'\npoll_milliseconds = 10\n";
     let lines = "not json\n{\"time\":\"soon\"}\n{\"n\":1}\n";

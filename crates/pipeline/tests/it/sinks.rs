@@ -144,7 +144,7 @@ async fn webhook_idempotency_key_can_be_quoted() {
 }
 
 #[tokio::test]
-async fn webhook_drops_invalid_requests_and_ignores_redirects() {
+async fn webhook_does_not_retry_invalid_requests() {
     let authority = TestAuthority::new();
     let redirect_target = MockHttpServer::start(&authority, vec![]).await;
     let script = vec![
@@ -356,7 +356,7 @@ async fn otlp_sink_does_not_retry_partial_success() {
 }
 
 #[tokio::test]
-async fn directory_sink_writes_files_per_topic_and_day() {
+async fn directory_sink_writes_files_per_notification_type_and_day() {
     let folder = tempfile::tempdir().unwrap();
     let filter = "wants = { topics = ['incident', 'event'], severity_min = 'medium', tenants = ['acme'] }";
     let sink = open_sink(&format!("type = 'directory'\nfolder = '{}'\n{filter}", folder.path().display()));

@@ -71,7 +71,7 @@ dead_letters.cef = ["not_cef"]
 "#;
 
 #[test]
-fn valid_pipeline_topology_is_parsed_diagrammed_and_tested() {
+fn valid_pipeline_config_is_accepted_and_rendered_as_diagram() {
     let (topology, findings) = read(FULL_TOPOLOGY);
     assert!(findings.is_empty(), "{findings:#?}");
     let text = draw(&topology, DiagramFormat::Text);
@@ -87,7 +87,7 @@ fn valid_pipeline_topology_is_parsed_diagrammed_and_tested() {
 }
 
 #[test]
-fn failing_topology_test_lists_differences() {
+fn failing_pipeline_test_case_lists_expected_and_actual_results() {
     let failing =
         FULL_TOPOLOGY.replace("class_uid = 4001 }]", "class_uid = 3002 }, {}]").replace("[\"not_cef\"]", "[]");
     let (topology, _) = read(&failing);
@@ -102,7 +102,7 @@ fn failing_topology_test_lists_differences() {
 }
 
 #[test]
-fn unconsumed_source_goes_to_detector() {
+fn source_without_consumer_feeds_detection_by_default() {
     let (topology, findings) = read(SOURCE);
     assert!(findings.is_empty(), "{findings:#?}");
     assert_eq!(Plan::new(&topology).unwrap().reachable_sinks("lines"), ["detector".into()]);
@@ -173,7 +173,7 @@ fn pipeline_topology_errors_give_line_and_advice() {
 }
 
 #[test]
-fn topology_with_too_many_paths_to_one_sink_is_rejected() {
+fn pipeline_with_too_many_paths_to_one_sink_is_rejected() {
     let mut text = SOURCE.to_owned();
     let mut inputs = "'lines'".to_owned();
     for level in 0..7 {
@@ -200,7 +200,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn example_topologies_pass_their_tests() {
+fn example_pipeline_configurations_pass_their_embedded_tests() {
     let folder = std::path::Path::new("../../deploy/pipeline");
     let mut tests: Vec<(String, String)> = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {
@@ -278,7 +278,7 @@ folder = 'kept'
 }
 
 #[test]
-fn topology_warns_of_unjoined_calls_and_bypassed_detection() {
+fn pipeline_config_warns_if_phone_call_records_are_not_analysed() {
     let calls = "[sources.calls]\ntype = 'file'\nformat = 'syslog'\npaths = ['/cdr-csv/Master.csv']\n";
     let warnings = |rest: &str| read(&format!("{calls}{rest}")).0.warnings().join("\n");
     assert!(warnings("").contains("no transform `exchange`"));

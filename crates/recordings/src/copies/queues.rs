@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn upload_drops_slow_copy_only_if_it_delays_majority() {
+    async fn upload_drops_slow_replica_only_if_it_delays_majority() {
         for slow_ms in [100, 60_000] {
             let (time, counts) = upload([slow_ms, 1, 1]).await;
             assert!(time < Duration::from_secs(2) && counts[0] < 20, "{time:?} {counts:?}");
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frame_push_fails_once_majority_of_copies_is_lost() {
+    async fn upload_fails_once_majority_of_replicas_is_lost() {
         let mut queues = FrameQueues::new(2);
         let [first, second, _third] = [(); 3].map(|()| queues.add(false));
         drop(first);

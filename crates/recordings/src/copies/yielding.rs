@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn upload_thread_yields_less_often_after_long_pauses() {
+    fn upload_thread_yields_cpu_less_often_when_yielding_is_slow() {
         let pauses_in_ten_megabytes = |pause_ms| {
             let mut count = 0;
             for _ in 0..1_000 {

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn lock_bypass_overrides_only_governance_retention() {
+    fn object_lock_bypass_applies_only_to_governance_mode() {
         let is_blocked = |lock, is_tenant_held, bypass_governance| {
             removal_blocker(lock, RemovalContext { now_ms: 10, is_tenant_held, bypass_governance }).is_some()
         };

@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn invalidated_repair_pass_leaves_bucket_unchecked() {
+    async fn invalidated_repair_scan_does_not_mark_bucket_as_checked() {
         let mut queue = queue_with_bucket();
         let stale_pass = (BUCKET, queue.start_pass(BUCKET).unwrap());
         queue.invalidate_passes(|_| true);
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn full_repair_queue_counts_overflow_once_and_accepts_new_uploads() {
+    async fn full_repair_queue_still_accepts_new_uploads() {
         let mut queue = queue_with_bucket();
         let count = ENTRIES_MAX / 2 + 7;
         for _ in 0..2 {

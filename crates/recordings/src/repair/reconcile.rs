@@ -351,7 +351,7 @@ mod tests {
     use model::{TableId, TenantId};
 
     #[test]
-    fn repair_picks_one_first_fetcher_and_another_after_failure() {
+    fn only_one_node_fetches_blob_that_region_lacks() {
         let name = BlobName { id: Id::default(), tenant: TenantId::new(1), bucket: TableId::new(1) };
         let blob = Blob { size: 1, hash: [0; 32], tenant_key: Id::default(), wrapped_key: Vec::new() };
         let mut task = RepairTask::new(name, blob, true);

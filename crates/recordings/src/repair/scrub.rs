@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delayed_blob_scrub_catches_up_without_skipping_slots() {
+    fn blob_scrub_catches_up_after_downtime_without_skipping_files() {
         let next = |window, current_window: u64| next_window(window, current_window * WINDOW_MS);
         assert_eq!([next(1_000, 1_000), next(1_000, 1_001), next(1_000, 1_100)], [1_001; 3]);
         assert_eq!(next(1_000, 1_300), 1_001 + 256);

@@ -237,7 +237,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn tampered_playback_link_ticket_is_rejected(position: prop::sample::Index, replacement in "[ -~]") {
+        fn tampered_playback_link_is_rejected(position: prop::sample::Index, replacement in "[ -~]") {
             let claims = TicketClaims { key: "k".into(), bucket: "calls".into(), version: Id([7; 16]), expires_ms: 1 << 40 };
             let ticket = claims.sign("secret");
             let mut changed = ticket.clone();

@@ -46,7 +46,7 @@ fn allowed_values(model: &TenantModel, second: u64, visible: &[usize], field: &s
 }
 
 #[test]
-fn model_allows_reading_last_visible_or_concurrent_write() {
+fn reference_model_allows_reading_latest_or_concurrent_write() {
     let mut model = new_model();
     add_write(&mut model, 1, &[], set_tag("old"));
     add_write(&mut model, 2, &[0], set_tag("new"));
@@ -59,7 +59,7 @@ fn model_allows_reading_last_visible_or_concurrent_write() {
 }
 
 #[test]
-fn model_counter_includes_later_and_possibly_concurrent_increments() {
+fn reference_model_allows_counter_reset_to_drop_concurrent_increment() {
     let mut model = new_model();
     add_write(&mut model, 1, &[], patch("hits", FieldEffect::Add(100)));
     add_write(&mut model, 2, &[0], patch("hits", FieldEffect::Set(json!(5))));
@@ -69,7 +69,7 @@ fn model_counter_includes_later_and_possibly_concurrent_increments() {
 }
 
 #[test]
-fn model_delays_record_expiry_after_writes_and_legal_holds() {
+fn reference_model_delays_expiry_after_writes_and_legal_holds() {
     let mut model = new_model();
     model.tables[0].lifetime = Some(Duration::from_secs(10));
     add_write(&mut model, 1, &[], set_tag("kept"));
@@ -81,7 +81,7 @@ fn model_delays_record_expiry_after_writes_and_legal_holds() {
 }
 
 #[test]
-fn model_erasure_removes_only_earlier_writes() {
+fn reference_model_erasure_removes_only_earlier_writes() {
     let mut model = new_model();
     add_write(&mut model, 1, &[], set_tag("person"));
     let write_id = add_write(&mut model, 2, &[0], None);
@@ -102,7 +102,7 @@ fn model_erasure_removes_only_earlier_writes() {
 }
 
 #[test]
-fn model_record_may_expire_unless_extended_in_time() {
+fn reference_model_allows_record_to_expire_unless_extended_in_time() {
     let allowed_at = |extended_at: u64, second: u64, field: &str, values: Value| {
         let mut model = new_model();
         model.tables[0].run_start_ms = Some(1_000);
@@ -120,7 +120,7 @@ fn model_record_may_expire_unless_extended_in_time() {
 }
 
 #[test]
-fn model_filter_must_match_only_if_all_concurrent_values_match() {
+fn reference_model_lets_filter_match_any_possible_record_version() {
     let mut model = new_model();
     add_write(&mut model, 1, &[], patch("name", FieldEffect::Set(json!("Müller, Änne"))));
     add_write(&mut model, 2, &[], patch("name", FieldEffect::Set(json!("anna"))));

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn model_of_unversioned_bucket_guarantees_only_latest_upload() {
+    fn reference_model_guarantees_only_latest_upload_in_unversioned_bucket() {
         let mut model = RecordingModel::default();
         let must_exist =
             |model: &RecordingModel| model.versions.iter().map(RecordingVersion::must_exist).collect::<Vec<_>>();
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn model_keeps_only_locks_set_at_upload_after_region_loss() {
+    fn reference_model_tolerates_loss_of_later_object_locks_with_region() {
         let locked = |acknowledged| RecordingVersion {
             locks: vec![(Lock::Hold, acknowledged)],
             removal_attempts: 1,

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn read_audit_batch_bytes_equal_normally_encoded_command() {
+    fn read_audit_batch_is_encoded_like_any_other_raft_command() {
         // A length from 128 on takes two bytes.
         for count in [1, 127, 128, BATCH_ENTRIES_MAX] {
             let mut queue = open_queue(&MemoryJournalStore::default(), 7);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn only_matching_unsent_reads_share_one_audit_entry() {
+    fn queued_audit_entries_for_reads_by_same_user_are_merged() {
         let mut queue = open_queue(&MemoryJournalStore::default(), 1);
         for (user, key, request) in
             [("ann", "a", None), ("bob", "b", None), ("ann", "]\"", None), ("ann", "d", Some("1"))]
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_audit_entry_is_limited_by_read_count_and_size() {
+    fn reads_are_merged_into_one_audit_entry_up_to_size_limits() {
         for (key_bytes, expected) in [(1, [PAGE_RECORDS_MAX, 1]), (LIST_BYTES_MAX / 4, [4, 1])] {
             let mut queue = open_queue(&MemoryJournalStore::default(), 1);
             for _ in 0..expected.iter().sum() {

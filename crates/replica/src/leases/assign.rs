@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn task_assignment_prefers_capable_node_even_if_draining() {
+    fn task_is_assigned_to_draining_node_if_no_other_can_run_it() {
         let offer = |id, tasks: &[(&str, bool)]| {
             (NodeId::new(id), tasks.iter().map(|(task, is_capable)| (task.to_string(), *is_capable)).collect())
         };

@@ -249,7 +249,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn splitting_checkpoint_limits_part_size_and_drops_only_oversized_rows(sizes in proptest::collection::vec(0..6_000_000_usize, 0..12)) {
+        fn task_checkpoint_is_split_into_parts_within_size_limit(sizes in proptest::collection::vec(0..6_000_000_usize, 0..12)) {
             let rows: Vec<RowUpdate> = (0..).zip(&sizes).map(|(key, size)| (vec![key], Some(vec![7; *size]))).collect();
             let (parts, oversized) = split_checkpoint(rows.clone(), Vec::new());
             let too_large = |row: &&RowUpdate| row.1.as_ref().is_some_and(|value| value.len() + 1 > ITEM_BYTES_MAX);

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_ledger_keys_stay_distinct_within_limit() {
+    fn truncated_record_keys_stay_distinct() {
         let recipient = "é".repeat(KEY_BYTES_MAX);
         let [billing, support] =
             ["billing", "support"].map(|purpose| record_key(TenantId::new(7), &[&recipient, purpose]));

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn partly_executed_batch_replies_only_to_executed_submissions() {
+    fn batch_replies_only_to_callers_whose_commands_were_executed() {
         let mut batch = CommandBatch::default();
         let mut responses = [1, 3, 1].map(|count| {
             let (reply, response) = oneshot::channel();

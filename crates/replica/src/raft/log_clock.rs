@@ -80,7 +80,7 @@ mod tests {
     use model::duration::DAY_MS;
 
     #[test]
-    fn wall_clock_ahead_is_capped_by_raft_log_time() {
+    fn wall_clock_running_ahead_is_capped_by_raft_log_time() {
         let log_clock = LogClock::default();
         let clock_at = |wall_ms, monotonic_ms| FixedClock { wall_ms, monotonic_ms };
         assert_eq!(log_clock.now_ms(&clock_at(DAY_MS, 0)), DAY_MS, "no entry was applied yet");

@@ -391,7 +391,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forwarded_commands_decode_with_or_without_legacy_trailing_byte() {
+    fn forwarded_raft_commands_decode_with_legacy_trailing_byte() {
         let forwarded = ForwardedCommands { group: GroupId::new(5), commands: vec!["ab".into()] };
         assert_eq!(forwarded.encode(), [1, 5, 1, 2, b'a', b'b']);
         for request in [&[1, 5, 1, 2, b'a', b'b'][..], &[1, 5, 1, 2, b'a', b'b', 1]] {
@@ -401,7 +401,7 @@ mod tests {
 
     // Invariant (order): A command that was sent to a leader and got no response is never sent again.
     #[test]
-    fn proposal_is_retried_only_if_leader_was_unreachable_or_refused() {
+    fn raft_command_is_retried_only_if_leader_never_received_it() {
         let node = NodeId::new(1);
         let cases = [
             (LinkError::Unreachable(node), SubmitError::NoLeader),

@@ -4,7 +4,7 @@ use model::Hlc;
 use replication::stamp;
 
 #[test]
-fn median_clock_breaks_ties_by_previous_time() {
+fn median_of_two_clocks_picks_the_one_nearer_previous_time() {
     let median = |clocks: &[u64], previous| stamp::median_clock_ms(clocks.to_vec(), previous);
     assert_eq!(median(&[], None), None);
     assert_eq!(median(&[7_200_000], None), Some(7_200_000), "a single clock is its own median");
@@ -27,7 +27,7 @@ fn timestamps_stay_causal_when_wall_clock_is_behind() {
 }
 
 #[test]
-fn clock_far_ahead_does_not_affect_later_timestamps() {
+fn timestamps_return_to_real_time_after_clock_was_far_ahead() {
     let hour_ms = 3_600_000;
     let ahead = Hlc::new(2 * hour_ms, 0);
     let correct_ms = hour_ms + 1_000;

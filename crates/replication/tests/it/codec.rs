@@ -22,7 +22,7 @@ proptest! {
     }
 
     #[test]
-    fn change_round_trips_and_detects_bit_flips(
+    fn replication_hash_chain_detects_bit_flips(
         steps in any_steps(3), offset in any::<prop::sample::Index>(), bit in 0u8..8,
     ) {
         let mut world = World::new(3, merge);
@@ -45,7 +45,7 @@ proptest! {
 }
 
 #[test]
-fn change_without_content_has_no_body_and_less_weight() {
+fn removing_content_from_replicated_change_reduces_its_size() {
     let mut world = World::new(3, merge);
     let edits = vec![crate::world::RecordEdit::Set(0, 4_242_424_242)];
     world.run(&[crate::world::ScriptStep::Write { region: 0, wall_time: 1, key: 0, edits }]);
@@ -56,7 +56,7 @@ fn change_without_content_has_no_body_and_less_weight() {
 }
 
 #[test]
-fn validate_ops_rejects_duplicates_empty_keys_and_counter_sets() {
+fn invalid_record_operations_are_rejected() {
     use model::{FieldId, MergeRule, TableId, Value};
     let table = TableId::new(1);
     let field = FieldId::new(1);

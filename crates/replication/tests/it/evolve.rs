@@ -96,7 +96,7 @@ fn overwriting_field_clears_value_stored_under_old_merge_rule() {
 }
 
 #[test]
-fn delete_removes_values_stored_under_every_merge_rule() {
+fn delete_removes_values_written_before_and_after_merge_rule_change() {
     let rules = [MergeRule::Lww, MergeRule::Counter];
     let writes = [
         RegionWrite { known_rules: 1, write: set(7, MergeRule::Lww) },

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 const REGIONS: usize = 3;
 
 #[test]
-fn joining_snapshot_equals_merging_its_changes() {
+fn merging_snapshot_equals_replaying_its_changes() {
     let cases = 2_000;
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
@@ -101,7 +101,7 @@ fn join_ignoring_versions(
 
 // Invariant (convergence): A record that was deleted long ago does not return with a snapshot.
 #[test]
-fn joining_snapshot_does_not_resurrect_deleted_record() {
+fn merging_snapshot_does_not_resurrect_deleted_record() {
     let write =
         |region_index, edit| ScriptStep::Write { region: region_index, wall_time: 0, key: 0, edits: vec![edit] };
     let before =

@@ -201,20 +201,20 @@ fn convergence_property_catches_wall_clock_ordering_bug() {
 }
 
 #[test]
-fn merge_properties_catch_double_counting_bug() {
+fn merge_property_tests_detect_injected_double_counting() {
     assert_violated(3_000, counters_are_exact(merge_counting_twice));
     assert_violated(3_000, converges(merge_counting_twice));
 }
 
 #[test]
-fn conflict_property_catches_unreported_conflicts() {
+fn property_test_catches_injected_bug_that_hides_conflicts() {
     assert_violated(3_000, conflicts_are_exact(merge_without_conflicts));
 }
 
 /// Shows why the totals of a deleted counter must never be purged: regions would purge at different times, and a
 /// restore would undo a purge.
 #[test]
-fn purging_deleted_counter_totals_causes_divergence() {
+fn purging_counter_tombstones_makes_regions_diverge() {
     let values = |purges: bool| {
         let mut world = World::new(2, merge);
         for (region, edit) in [

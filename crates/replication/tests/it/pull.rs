@@ -281,7 +281,7 @@ proptest! {
 }
 
 #[test]
-fn changes_are_applied_twice_without_admission_check() {
+fn changes_are_applied_twice_if_sequence_check_is_disabled() {
     use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
     let config = ProptestConfig { cases: 3_000, failure_persistence: None, max_shrink_iters: 0, ..Default::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
@@ -330,7 +330,7 @@ fn step_inbox(inbox: &mut Inbox, now: StepTime, input: InboxInput) -> Vec<InboxE
 
 // Invariant (convergence): A gap in the sequence or a broken hash chain is refused.
 #[test]
-fn inbox_restarts_stream_on_gap_or_broken_hash_chain() {
+fn replication_stream_restarts_on_gap_or_broken_hash_chain() {
     let changes = &world_with_writes(3).changes[1];
     let (mut inbox, now) = connected_inbox();
     let effects = step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Changes(vec![changes[1].clone()])));
@@ -347,7 +347,7 @@ fn inbox_restarts_stream_on_gap_or_broken_hash_chain() {
 }
 
 #[test]
-fn inbox_raises_alarm_but_accepts_change_with_future_timestamp() {
+fn replicated_change_with_future_timestamp_is_accepted_with_alarm() {
     let write = |wall| ScriptStep::Write { region: 1, wall_time: wall, key: 0, edits: vec![RecordEdit::Set(0, 1)] };
     let changes = run_steps(&[write(9_000), write(1_000)]).changes[1].clone();
     let (mut inbox, now) = connected_inbox();
@@ -363,7 +363,7 @@ fn inbox_raises_alarm_but_accepts_change_with_future_timestamp() {
 }
 
 #[test]
-fn clock_quarantine_expires_once_future_timestamps_stop() {
+fn replication_resumes_after_quarantine_for_future_timestamp() {
     let write =
         ScriptStep::Write { region: 1, wall_time: 400 * 86_400_000, key: 0, edits: vec![RecordEdit::Set(0, 1)] };
     let (mut inbox, now) = connected_inbox();
@@ -379,7 +379,7 @@ fn clock_quarantine_expires_once_future_timestamps_stop() {
 }
 
 #[test]
-fn inbox_sends_ack_and_returns_credit_after_commit() {
+fn replicated_change_is_acknowledged_after_commit() {
     let change = world_with_writes(1).changes[1][0].clone();
     let (mut inbox, now) = connected_inbox();
     step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Changes(vec![change.clone()])));
@@ -397,7 +397,7 @@ fn inbox_sends_ack_and_returns_credit_after_commit() {
 }
 
 #[test]
-fn inbox_knows_lag_once_peer_reports_its_versions() {
+fn replication_lag_is_known_once_peer_reports_its_position() {
     let change = world_with_writes(1).changes[1][0].clone();
     let (mut inbox, now) = connected_inbox();
     assert_eq!((inbox.lag(), inbox.has_caught_up()), (None, false));
@@ -414,7 +414,7 @@ fn inbox_knows_lag_once_peer_reports_its_versions() {
 }
 
 #[test]
-fn inbox_fetches_snapshot_when_peer_log_is_truncated() {
+fn replication_fetches_snapshot_when_peer_log_is_truncated() {
     let (mut inbox, now) = connected_inbox();
     let effects = step_inbox(
         &mut inbox,
@@ -430,7 +430,7 @@ fn inbox_fetches_snapshot_when_peer_log_is_truncated() {
 }
 
 #[test]
-fn inbox_does_not_pull_from_fenced_region() {
+fn replication_does_not_pull_from_fenced_region() {
     let (mut inbox, now) = connected_inbox();
     assert_eq!(step_inbox(&mut inbox, now, InboxInput::Fence), vec![InboxEffect::Close]);
     assert_eq!((inbox.state(), inbox.next_deadline()), (LinkState::Fenced, None));
@@ -536,7 +536,7 @@ fn pull_stream_carries_only_requested_partitions() {
 }
 
 #[test]
-fn inbox_lag_includes_relayed_changes_of_absent_regions() {
+fn replication_lag_includes_changes_relayed_from_other_regions() {
     let config = InboxConfig::new(GROUP, [PARTITION].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
     let mut inbox = Inbox::new(InboxConfig { absent_regions: [origin(2).region].into(), ..config }, []);
     let now = StepTime::default();
@@ -551,7 +551,7 @@ fn inbox_lag_includes_relayed_changes_of_absent_regions() {
 }
 
 #[test]
-fn admission_check_accepts_only_next_change_in_sequence() {
+fn only_next_replicated_change_in_sequence_is_accepted() {
     let changes = &world_with_writes(3).changes[1];
     let version = VersionVector::new();
     let head = AppliedPosition { sequence: 1, chain: changes[0].chain };

@@ -383,7 +383,7 @@ async fn s3_upload_of_partial_byte_range_is_rejected() {
 }
 
 #[tokio::test]
-async fn s3_headers_are_validated_when_repeated_or_in_query() {
+async fn s3_header_checks_also_cover_duplicates_and_query_parameters() {
     let fixture = Fixture::new();
     for (name, value) in [("if-unmodified-since", "0"), ("x-amz-acl", "public-read"), ("x-amz-of-next-year", "1")] {
         for request in [

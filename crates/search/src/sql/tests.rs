@@ -254,7 +254,7 @@ fn all_supported_sql_syntax_agrees_with_postgresql() {
 }
 
 #[test]
-fn sql_binder_source_matches_every_ast_field_explicitly() {
+fn sql_binder_handles_every_field_of_syntax_tree() {
     let source = binder_source();
     let rest_regex = Regex::new(r".*\.\.\s*\}").unwrap();
     let rest_patterns: Vec<&str> = rest_regex.find_iter(&source).map(|rest_patterns| rest_patterns.as_str()).collect();

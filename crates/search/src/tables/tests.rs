@@ -76,7 +76,7 @@ fn query_rows(sql: &str) -> serde_json::Value {
 }
 
 #[test]
-fn sql_result_reports_how_many_records_feed_each_row() {
+fn sql_query_reports_how_many_records_one_row_can_combine() {
     let pivot = "max(key) FILTER (WHERE key = 'a') || max(key) FILTER (WHERE key = 'b')";
     for (sql, expected) in [
         ("SELECT * FROM calls ORDER BY at LIMIT 2", 1),
@@ -99,7 +99,7 @@ fn sql_result_reports_how_many_records_feed_each_row() {
 }
 
 #[test]
-fn sql_decimals_are_exact_and_absent_fields_are_null() {
+fn sql_arithmetic_on_decimal_fields_is_exact() {
     let sums = query_rows("SELECT sum(price), count(secs), count(*), max(at) - min(at) FROM calls");
     assert_eq!(sums, json!([["200000000000000001234.54", 1, 3, 2]]));
     assert_eq!(query_rows("SELECT key, price * secs FROM calls WHERE price = 1234.56"), json!([["a", "6172.8"]]));
@@ -166,7 +166,7 @@ fn date_bin_follows_daylight_saving_changes() {
 }
 
 #[test]
-fn comparison_with_sql_fold_function_also_normalises_constants() {
+fn comparison_with_case_folded_column_also_folds_constants() {
     for condition in ["fold(key) = 'Ç'", "fold(key) IN ('Ç', 'X')", "fold(key) LIKE 'Ç%'"] {
         assert_eq!(query_rows(&format!("SELECT key FROM calls WHERE {condition}")), json!([["c"]]), "{condition}");
     }
@@ -288,7 +288,7 @@ fn sql_edge_case_expressions_return_expected_values() {
 }
 
 #[test]
-fn legacy_sql_dialect_reproduces_results_of_third_release() {
+fn legacy_sql_dialect_keeps_its_original_results() {
     let tokyo = "(at AT TIME ZONE 'Asia/Tokyo')";
     let cases = [
         ("sum(secs) / 2", json!(2)),
@@ -416,7 +416,7 @@ fn table_scan_pushes_down_columns_and_simple_conditions() {
 }
 
 #[test]
-fn sql_accepts_only_one_select_over_tenant_tables() {
+fn sql_rejects_everything_but_single_select_on_tenant_tables() {
     let statements = [
         "DELETE FROM calls",
         "SELECT 1; SELECT 2",

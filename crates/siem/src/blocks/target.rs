@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn address_to_block_is_group_key_or_sole_address() {
+    fn alert_adds_address_to_blocklist_only_if_source_is_unambiguous() {
         let check = |group: &[(&str, &str)], events: &[&str], expected: Option<&str>| {
             let actual = target_address(&alert(group, EntityKind::Address, events)).map(|ip| ip.to_string());
             assert_eq!(actual.as_deref(), expected, "{group:?} {events:?}");
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn alert_about_several_tenants_selects_no_blocklist() {
+    fn alert_spanning_several_tenants_is_not_added_to_any_blocklist() {
         let alert_with_tenants = |events: &[&str]| alert(&[], EntityKind::Tenant, events);
         assert_eq!(target_tenant(&alert_with_tenants(&["", "platform"])), Some("platform"));
         assert_eq!(target_tenant(&alert_with_tenants(&["acme", "acme"])), Some("acme"));

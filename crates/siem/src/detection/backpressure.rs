@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn backpressure_ends_when_detection_has_stopped() {
+    fn requests_are_not_throttled_while_detection_is_stalled() {
         let backpressure = Backpressure::default();
         assert_eq!(delays_ms(&backpressure, 1_000, "busy", 17, (9_000, 7))[16], 500);
         assert_eq!(delays_ms(&backpressure, 4_000, "busy", 100, (12_000, 7)), [0; 100]);

@@ -31,7 +31,7 @@ mod tests {
     }
 
     #[test]
-    fn probe_filter_matches_only_audit_entries_from_probe_addresses() {
+    fn probe_audit_entries_are_identified_by_client_address() {
         for address in [ADDRESS, OTHER_ADDRESS] {
             assert!(is_probe_event(&event(SourceKind::Audit, "ann", &address.to_string())));
             assert!(!is_probe_event(&event(SourceKind::MatchRecord, "ann", &address.to_string())));

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn reload_is_rejected_only_if_new_error_drops_rule() {
+    fn rule_reload_is_rejected_only_if_it_breaks_a_working_rule() {
         let pack = load_rules(&[("a.yml", GOOD), ("b.yml", BAD)]);
         assert_eq!(pack.1.len(), 1);
         let rejection = |before: &(RuleSet, Vec<RuleError>), after: &[(&str, &str)]| {
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn forecast_for_outdated_rules_is_dropped() {
+    fn alert_volume_estimate_is_discarded_if_rules_changed_meanwhile() {
         let (sender, _rules) = watch::channel(RuleSnapshot::new(load_rules(&[("a.yml", GOOD)]).0));
         let first = Arc::clone(&sender.borrow().rules);
         sender.send_replace(RuleSnapshot::new(load_rules(&[("a.yml", GOOD)]).0));
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn rule_watcher_scans_folders_listed_in_packs() {
+    fn rule_watcher_notices_changes_in_all_configured_folders() {
         let root = tempfile::tempdir().unwrap();
         let ours = root.path().join("ours");
         for folder in ["ours", "sigma/linux", "elsewhere"] {

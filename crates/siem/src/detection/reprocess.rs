@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn reprocessing_queue_refuses_old_and_excess_time_spans() {
+    fn reprocessing_queue_rejects_time_ranges_when_too_old_or_full() {
         let mut reprocessor = Reprocessor::default();
         let now_ms = 100 * AGE_MS_MAX;
         assert_eq!(reprocessor.add(now_ms, vec![span(0, 1), span(now_ms - 3_600_000, 2)]), [("r".into(), 1)]);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn time_index_finds_start_position_and_has_bounded_size() {
+    fn time_index_finds_event_position_for_timestamp() {
         let mut time_index = TimeIndex::default();
         (0..=1_000).for_each(|hour| time_index.record(hour * TIME_INDEX_STEP / 2, hour * 3_600_000));
         assert_eq!(

@@ -194,7 +194,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn segment_store_restores_rows_and_frees_deleted_ones(
+        fn compressed_detector_state_round_trips_after_writes_and_deletes(
             steps in proptest::collection::vec((0..400_u16, 0..300_u16, 0..5_usize, any::<bool>()), 1..12)
         ) {
             let mut segments = SegmentStore::default();
@@ -217,7 +217,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_segment_loses_only_its_rows(bytes: Vec<u8>, suffix in 0..2_usize) {
+        fn damaged_segment_of_detector_state_loses_only_its_own_rows(bytes: Vec<u8>, suffix in 0..2_usize) {
             let mut segments = SegmentStore::default();
             let mut disk = Disk::new();
             write(&mut disk, segments.apply_changes(rows(0..300, Some(b"v"))));
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn segment_store_packs_only_large_batches_of_rows() {
+    fn detector_state_rows_are_compressed_together_only_in_large_batches() {
         assert_eq!(
             SegmentStore::default().apply_changes(rows(1..2, Some(b"v"))),
             [(b"s\0\x01".to_vec(), Some(b"v".to_vec()))]
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_segment_format_is_stable() {
+    fn format_of_packed_detector_state_is_stable() {
         let segment = [&[10, 0, 0, 0, 0xa0][..], &[1, 2, 1, b'a', 1, b'1', 1, b'b', 1, b'2']].concat();
         let disk =
             Disk::from([(b"g\0\0\0\0\0\0\0\x07".into(), segment), (b"g\0\0\0\0\0\0\0\x07d".into(), vec![1, 2, 1, 0])]);

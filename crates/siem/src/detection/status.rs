@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn top_rules_sorts_by_alert_count() {
+    fn top_rules_are_sorted_by_alert_count() {
         let rules = (0..200_u64).map(|number| (Arc::from(format!("r{number:03}")), number % 150));
         let top = top_rules(rules);
         assert_eq!((top.len(), &*top[0].0, top[0].1), (RULES_LISTED_MAX, "r149", 149));

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_alert_counts_dropped_events_and_entities() {
+    fn truncated_alert_counts_omitted_events_and_entities() {
         let large = alert(1_200, "a-rather-long-name@of-a-user.example.org", "x", "t");
         let stored = round_trip(&large);
         assert_eq!((stored.id, stored.first_ms, stored.last_ms), (large.id, large.first_ms, large.last_ms));

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn event_owner_comes_from_authenticated_sender() {
+    fn event_belongs_to_tenant_of_authenticated_sender() {
         let raw = |source| RawEvent { source, received_ms: 7, position: None, bytes: Bytes::from_static(b"{}") };
         let event = |source, tenant: Option<&str>| LoggedEvent { raw: raw(source), tenant: tenant.map(str::to_owned) };
         assert_eq!(event(SourceKind::Ndjson, Some("acme")).owner(), EventOwner::Tenant("acme"));

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_events_with_timestamp_get_deduplication_identity() {
+    fn only_events_with_timestamp_get_deduplication_key() {
         let acme = TenantId::new(7);
         let identities = |texts: &[&'static str]| line_identities(acme, "fw", &lines(texts));
         let both = identities(&[r#"{"time":1,"a":1}"#, r#"{"time":1,"a":1}"#]);

@@ -346,7 +346,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn group_id_is_parsed_only_from_data_audit_stream_names() {
+    fn group_id_is_parsed_only_from_data_group_audit_stream_names() {
         let groups = ["audit/eu-1-2", "audit/control", "events/eu-1", "tuples/eu-1"].map(audit_group);
         assert_eq!(groups, [Some(GroupId::new(2)), None, None, None]);
     }

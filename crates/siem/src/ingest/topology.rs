@@ -271,7 +271,7 @@ mod tests {
     use pipeline::topology::{DETECTOR, INCIDENTS};
 
     #[test]
-    fn event_deduplication_identity_depends_on_position_and_content() {
+    fn event_deduplication_key_depends_on_position_and_content() {
         let event = |stream: Option<&str>, sequence, received_ms, text: &'static str| RawEvent {
             source: SourceKind::Otlp,
             received_ms,

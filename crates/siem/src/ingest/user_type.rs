@@ -27,7 +27,7 @@ mod tests {
     use audit::{Action, AuditEvent, Outcome};
 
     #[test]
-    fn user_is_extracted_only_from_audit_entries_about_records() {
+    fn user_type_lookup_applies_only_to_data_access_audit_entries() {
         for (action, expected) in [
             (Action::RecordQuery, Some("billing")),
             (Action::RecordingListen, Some("billing")),

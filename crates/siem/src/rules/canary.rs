@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn only_broad_exceptions_silence_required_rules() {
+    fn rule_self_test_fails_only_for_overly_broad_exceptions() {
         assert_eq!(silent_with_exception("record_read", "actor.user.name: ann"), [""; 0]);
         assert_eq!(silent_with_exception("record_read", "resources.name|endswith: '0'"), [""; 0]);
         assert_eq!(silent_with_exception("api_login_succeeded", "time|gte: 0"), ["api_brute_force_succeeded"]);

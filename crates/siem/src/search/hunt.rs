@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn hunt_audit_entry_has_ids_and_hash_of_submitted_rules() {
+    fn audit_entry_of_threat_hunt_identifies_submitted_rules() {
         let rule = |value: u8| {
             format!("title: A\nid: one\nlogsource: {{product: p}}\ndetection: {{s: {{x: {value}}}, condition: s}}\n")
         };

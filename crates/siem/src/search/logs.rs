@@ -211,7 +211,7 @@ mod tests {
     use detection::RawEvent;
 
     #[test]
-    fn events_are_archived_under_tenant_even_if_it_is_unknown() {
+    fn event_is_archived_under_its_tenant_or_else_under_platform() {
         let archive = Archive::default();
         let event = |tenant: Option<&str>| {
             let bytes = r#"{"time":1000,"message":"x"}"#.into();

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_reported_once_and_only_for_steady_hosts() {
+    fn regularly_sending_host_that_falls_silent_is_reported_once() {
         let mut activity = SourceActivity::default();
         run_minutes(&mut activity, 5, &[("guest", 0)]);
         for outage in [DAY_MINUTES, GRACE_MINUTES] {
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn source_lag_is_reported_only_if_new_and_lasting() {
+    fn log_source_delay_is_reported_only_if_unusual_and_sustained() {
         let mut activity = SourceActivity::default();
         for (minutes, delay) in [(60, 0), (GRACE_MINUTES - 1, 90), (1, 0)] {
             assert!(run_minutes(&mut activity, minutes, &[("a", 0), ("b", delay), ("west", 300)]).is_empty());
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn host_that_switches_source_is_not_reported_as_silent() {
+    fn host_that_moves_to_another_log_source_is_not_reported_as_silent() {
         for (minutes_on_new, alerts) in [(GRACE_MINUTES, 0), (70, 1)] {
             let mut old_source = SourceActivity::default();
             let mut new_source = SourceActivity::default();

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_event_field_is_reported_only_if_previously_regular() {
+    fn missing_event_field_is_reported_only_if_usually_present() {
         let mut fields = FieldTracker::default();
         send(&mut fields, 20, r#"{"regular":1}"#, 100);
         send(&mut fields, 60, r#"{"regular":1,"sporadic":1}"#, 100);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn field_tracker_assumes_all_fields_arrive_beyond_name_limit() {
+    fn field_tracker_falls_back_to_wildcard_when_over_its_limit() {
         let mut fields = FieldTracker::default();
         send(&mut fields, 1, r#"{"a":1,"b":1}"#, 1);
         assert!(fields.name_count() == 1 && fields.arriving_names().contains(WILDCARD));

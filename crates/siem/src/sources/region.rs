@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn source_silence_detection_and_fault_deduplication_survive_restarts() {
+    fn source_monitoring_state_survives_restarts() {
         let mut source = TrackedSource::default();
         let mut reasons = Vec::new();
         for round in 0..40 {

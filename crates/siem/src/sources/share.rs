@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn lasting_drop_in_understood_events_is_reported_once() {
+    fn sustained_drop_in_event_parse_rate_is_reported_once() {
         let mut share = UnderstoodShare::default();
         send(&mut share, 0, 10);
         send(&mut share, 0, 1);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn drop_in_understood_events_during_restart_is_reported() {
+    fn parse_rate_drop_is_detected_against_restored_baseline() {
         let mut share = UnderstoodShare::default();
         send(&mut share, 0, 0);
         share.restore_baseline((1.0, HOUR_MS));
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn mostly_unparsed_source_is_never_reported_as_degraded() {
+    fn source_that_was_always_mostly_unparsed_is_not_reported_as_degraded() {
         let mut share = UnderstoodShare::default();
         send(&mut share, 0, 2);
         (0..600).for_each(|second| send(&mut share, HOUR_MS + second * SECOND_MS, 10));

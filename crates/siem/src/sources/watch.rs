@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unread_files_and_losses_are_reported_once() {
+    fn unread_or_lost_input_files_are_reported_once() {
         let mut unread = UnreadInput::default();
         assert!((0..100).all(|check| unread.check(false, check % UNREAD_CHECKS / 4, 0).is_empty()));
         let faults: Vec<_> =

@@ -100,7 +100,7 @@ fn crash_after_faked_sync_loses_acknowledged_writes() {
 }
 
 #[test]
-fn real_sync_persists_writes_of_earlier_faked_syncs() {
+fn memory_engine_sync_persists_earlier_unsynced_writes() {
     let engine = MemoryEngine::new();
     engine.set_fake_syncs(true);
     commit(&MemoryFixture(engine.clone()), vec![append(GROUP, 1..=2)]).unwrap();

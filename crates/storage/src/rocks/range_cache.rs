@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn full_range_cache_evicts_other_projections_first() {
+    fn range_cache_at_capacity_evicts_results_of_other_queries_first() {
         let cache = RangeCache::new(2_500);
         insert(&cache, (0, 0), "old", "a".."b", 0);
         for (range, value) in [("a".."b", 1), ("b".."c", 2), ("c".."d", 3)] {

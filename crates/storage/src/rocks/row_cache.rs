@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn row_cache_keeps_present_and_absent_rows_until_written() {
+    fn row_cache_remembers_lookups_until_key_is_written() {
         let cache = RowCache::new(SLOTS);
         for (key, stored) in [(b"a", Some(&b"old"[..])), (b"b", None)] {
             get(&cache, key, stored);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn row_cache_handles_collisions_and_skips_large_rows() {
+    fn row_cache_returns_correct_rows_despite_collisions() {
         let cache = RowCache::new(SLOTS);
         let keys = || (0..3 * SLOTS).map(usize::to_be_bytes);
         for key in keys().chain(keys()) {

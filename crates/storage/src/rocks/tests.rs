@@ -125,7 +125,7 @@ fn flipped_wal_bit_is_reported_as_damage() {
 }
 
 #[test]
-fn last_log_entry_survives_crash_or_damage_is_reported() {
+fn corrupt_last_log_entry_is_reported_as_damage() {
     let mut fixture = RocksFixture::new();
     commit(&fixture, vec![append(GROUP, 1..=3)]).unwrap();
     let wal = last_file(&fixture.directory.path().join("log"), ".log");
@@ -192,7 +192,7 @@ fn missing_log_database_is_reported_as_damage() {
 }
 
 #[test]
-fn damaged_state_store_does_not_affect_other_stores() {
+fn corruption_of_one_raft_groups_state_does_not_affect_other_groups() {
     type Corruption = fn(&Path);
     let corruptions: [Corruption; 4] = [
         |store| fs::remove_file(store.join("CURRENT")).unwrap(),
@@ -284,7 +284,7 @@ fn dropped_checkpoints_and_replaced_databases_are_removed_from_disk() {
 }
 
 #[test]
-fn opening_store_removes_leftovers_of_crashed_checkpoint_install() {
+fn opening_store_removes_leftovers_of_interrupted_snapshot_install() {
     let mut fixture = RocksFixture::new();
     let store = fixture.engine().state_store("g0", &["data"]).unwrap();
     put_rows(&*store, 10);
@@ -381,7 +381,7 @@ fn open_log_or_store_handle_keeps_data_directory_locked() {
 }
 
 #[test]
-fn log_callback_can_submit_writes_and_drop_last_handle() {
+fn log_write_callback_can_submit_more_writes_without_deadlock() {
     let fixture = RocksFixture::new();
     let (sender, receiver) = mpsc::channel();
     let log = fixture.engine().log();
@@ -438,7 +438,7 @@ fn disk_space_of_large_deleted_range_is_reclaimed() {
 }
 
 #[test]
-fn full_compaction_fails_during_checkpoint_install() {
+fn full_compaction_is_refused_while_snapshot_is_being_installed() {
     let fixture = RocksFixture::new();
     let install = fixture.engine().state_store("data-1", &["data"]).unwrap().start_install().unwrap();
     assert!(fixture.engine().compact_state_stores(&[], &|| true).is_err());

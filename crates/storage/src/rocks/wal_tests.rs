@@ -58,7 +58,7 @@ fn classify_prefilled(file: &[u8], corrupt: impl FnOnce(&mut [u8])) -> WalTail {
 }
 
 #[test]
-fn prefilled_wal_write_cut_within_header_is_classified_torn() {
+fn torn_record_header_in_preallocated_wal_is_classified_as_torn_write() {
     let (file, ends) = build_wal(&[content(400, 1), content(400, 2)]);
     for written in 1..=HEADER_BYTES + 1 {
         let tail = classify_prefilled(&file, |stored| stored[ends[0] + written..].fill(0));
@@ -98,7 +98,7 @@ fn check_lost_pages(before: usize, size: usize, key: Option<&[u8]>) {
 }
 
 #[test]
-fn encrypted_wal_write_missing_any_sectors_is_classified_torn() {
+fn encrypted_wal_write_with_missing_sectors_is_treated_as_torn() {
     let mut key = vec![0; 2 * BLOCK_BYTES];
     blake3::Hasher::new().finalize_xof().fill(&mut key);
     for shift in 1..=SECTOR_BYTES {
@@ -111,7 +111,7 @@ fn encrypted_wal_write_missing_any_sectors_is_classified_torn() {
 }
 
 #[test]
-fn unencrypted_wal_write_missing_any_pages_is_classified_torn() {
+fn missing_pages_in_unencrypted_wal_are_treated_as_torn_write() {
     for shift in 1..=PAGE_BYTES {
         check_lost_pages(shift, 3, None);
         check_lost_pages(shift, 100, None);
@@ -206,7 +206,7 @@ proptest! {
     }
 
     #[test]
-    fn prefilled_zeros_do_not_hide_wal_damage(records in records(), from_end in 1_usize..400, bit in 0_u8..8) {
+    fn wal_corruption_is_detected_in_preallocated_file(records in records(), from_end in 1_usize..400, bit in 0_u8..8) {
         let (file, _) = build_wal(&records);
         prop_assert_eq!(classify_prefilled(&file, |_| {}), WalTail::Prefilled { valid_bytes: file.len() });
         let offset = file.len().saturating_sub(from_end);

@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schema_change_checks_records_only_against_tightened_rules() {
+    fn schema_change_checks_records_only_against_tightened_constraints() {
         let rule = |minimum: i64, maximum: i64, allowed: &[i64]| FieldRule {
             required: true,
             minimum: Some(Value::Int(minimum)),

@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn partition_move_delays_sealing_only_while_backlog_shrinks() {
+    fn partition_move_keeps_catching_up_only_while_backlog_shrinks() {
         assert_eq!(count_batches((0..1000).map(|sent| 1000 - sent + sent / 10 * 8)), 1000, "writes come in bursts");
         assert_eq!(count_batches(1..1000), STALLED_BATCHES_MAX);
         assert_eq!(count_batches((0..1000).map(|sent| 5 + sent % 2)), STALLED_BATCHES_MAX);

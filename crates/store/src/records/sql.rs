@@ -280,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sql_result_is_charged_by_row_count_or_size() {
+    fn large_sql_result_rows_count_as_several_records_read() {
         let count_for = |count: usize, size_bytes: usize| {
             let rows = vec![vec![model::Value::Text("x".repeat(size_bytes))]; count];
             count_returned_records(&Ok(QueryOutput { rows, ..QueryOutput::default() }))

@@ -84,7 +84,7 @@ mod tests {
     use replication::AppliedPosition;
 
     #[test]
-    fn moved_tenant_only_trusts_snapshots_from_its_current_regions() {
+    fn snapshot_begun_before_tenant_moved_is_outdated() {
         let [former, local_region, other] = [1, 2, 3].map(RegionId::new);
         let id = TenantId::new(7);
         let allowed_regions = vec![local_region, other];

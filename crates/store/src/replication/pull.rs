@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moving_partition_is_pulled_from_both_groups() {
+    fn moving_partition_is_replicated_from_old_and_new_raft_groups() {
         let mut topology = Topology::default();
         let partition = PartitionId::new(0);
         let from = GroupId::new(0);

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn change_content_goes_only_to_regions_of_moving_tenant() {
+    fn destination_region_receives_tenant_data_once_move_begins() {
         let mut topology = Topology::default();
         let with_content = change(EU, 1);
         let header_only = change(EU, 1).without_content();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn change_content_is_skipped_only_if_lost_with_removed_region() {
+    fn replication_skips_change_content_only_if_lost_with_removed_region() {
         let cut = |last: u64| {
             let vector: VersionVector = [(Origin::new(REMOVED, 0), last)].into_iter().collect();
             BTreeMap::from([(PartitionId::new(0), vector)])

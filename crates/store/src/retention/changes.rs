@@ -126,7 +126,7 @@ mod tests {
     use model::RegionId;
 
     #[tokio::test(start_paused = true)]
-    async fn change_log_entries_expire_by_local_age() {
+    async fn change_log_retention_is_measured_from_arrival_time() {
         let mut ages = ChangeAges::default();
         let key = (PartitionId::new(1), Origin::new(RegionId::new(1), 0), RetentionKind::Changes);
         for (elapsed_seconds, head, period_seconds, expected) in

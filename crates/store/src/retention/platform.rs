@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn platform_records_expire_once_no_longer_needed() {
+    fn internal_records_expire_once_no_longer_needed() {
         let mut control = ControlState::default();
         let owner = UserId::new(1);
         let mut service_account = ServiceAccount { owner, expires_ms: 9, networks: Vec::new(), secrets: Vec::new() };

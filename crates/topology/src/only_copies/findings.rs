@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accepted_data_loss_does_not_cover_other_losses() {
+    fn accepting_data_loss_applies_only_to_the_exact_loss_named() {
         let mut title = "remove node eu-1".to_owned();
         append_accepted_loss(&mut title, "12 files of tenant acme-2");
         append_accepted_loss(&mut title, "the dead letters of eu-1");

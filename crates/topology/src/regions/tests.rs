@@ -76,7 +76,7 @@ fn cut_of_eu(last: u64) -> PartitionVectors {
 }
 
 #[test]
-fn fencing_region_requires_another_region_and_control_majority() {
+fn region_cannot_be_fenced_unless_others_keep_control_quorum() {
     assert!(RegionsFixture::new(&["eu"], &[]).plan_error(ChangeKind::FenceRegion(EU)).contains("last region"));
     let mut two = RegionsFixture::new(&["eu", "us"], &[]);
     two.stop_eu();
@@ -92,7 +92,7 @@ fn fencing_region_requires_another_region_and_control_majority() {
 }
 
 #[test]
-fn forgetting_region_requires_fence_stopped_nodes_and_accepted_loss() {
+fn forced_region_removal_requires_fencing_and_accepting_data_loss() {
     let mut fixture = RegionsFixture::new(&["eu", "us", "ap"], &[("solo", &[EU]), ("pair", &[EU, US])]);
     let forget = |accepts_loss| ChangeKind::ForgetRegion { region: EU, accepts_loss };
     assert!(fixture.plan_error(forget(true)).contains("fence it first"));
@@ -116,7 +116,7 @@ fn forgetting_region_requires_fence_stopped_nodes_and_accepted_loss() {
 }
 
 #[test]
-fn loss_report_lists_changes_that_only_fenced_region_had() {
+fn region_removal_reports_changes_lost_by_each_tenant() {
     let mut fixture =
         RegionsFixture::new(&["eu", "us", "ap"], &[("west", &[EU, US]), ("east", &[EU, AP]), ("solo", &[EU])]);
     let tail = TailRequest { partition: PARTITION, origin: Origin::new(EU, 0), after: 1, last: 5 };
@@ -149,7 +149,7 @@ fn loss_report_lists_changes_that_only_fenced_region_had() {
 }
 
 #[test]
-fn region_removal_requires_no_tenants_and_is_cancellable_early() {
+fn region_removal_can_be_cancelled_until_its_nodes_start_leaving() {
     let mut fixture = RegionsFixture::new(&["eu", "us"], &[("pair", &[US, EU])]);
     assert!(fixture.plan_error(ChangeKind::RemoveRegion(EU)).contains("pair"));
     fixture.control.drill_tenant = Some(TenantId::new(1));

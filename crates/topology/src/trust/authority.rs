@@ -207,7 +207,7 @@ mod tests {
     use model::topology::{ActiveCertificate, CertificateIssuer, Member};
 
     #[test]
-    fn authority_rotation_waits_for_unrevoked_nodes_and_clients() {
+    fn ca_rotation_waits_for_clients_and_all_unrevoked_nodes() {
         let [offline, old, new] = [1, 2, 3].map(|byte| RootCertificate { key: [byte; 32], certificate: String::new() });
         let active = NodeId::new(1);
         let revoked = NodeId::new(2);

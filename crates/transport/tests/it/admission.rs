@@ -174,7 +174,7 @@ fn handshake(token: &JoinCredentials, server: &IssuedCertificate) -> Result<(), 
 }
 
 #[test]
-fn join_token_pins_server_key_and_truncated_token_is_rejected() {
+fn join_token_pins_server_key() {
     let authority = new_online_authority();
     let [server, other] =
         [(); 2].map(|()| authority.issue_api_server(&[], &[], NOW_MS, &RandomEntropy).expect("issues"));
@@ -193,7 +193,7 @@ fn join_token_pins_server_key_and_truncated_token_is_rejected() {
 }
 
 #[tokio::test]
-async fn refusal_reports_removal_only_to_removed_node() {
+async fn only_removed_node_is_told_that_it_was_removed() {
     let mesh = Mesh::new();
     let mut options = mesh.options(mesh.issue(1), &[]);
     options.is_allowed = Arc::new(|_: &transport::Peer| false);

@@ -70,7 +70,7 @@ async fn one_way_network_cut_causes_timeout_then_unreachable_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_call_fails_when_connection_times_out() {
+async fn rpc_fails_with_closed_connection_when_all_packets_are_lost() {
     let (network, a, _b) = two_nodes(1);
     network.set_conditions(conditions(5, 0, 1_000_000));
     let start = Instant::now();
@@ -79,7 +79,7 @@ async fn lost_call_fails_when_connection_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stream_survives_only_short_network_outage() {
+async fn stream_survives_short_network_outage_but_not_long_one() {
     let (network, a, _b) = two_nodes(1);
     let mut stream = a.open_stream(NODE_2, Service::Pull).await.expect("opens");
     stream.send(body(1)).await.expect("sends");
@@ -169,7 +169,7 @@ async fn can_call(link: &MemoryLink, to: NodeId) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn duplicate_process_is_rejected_while_original_responds() {
+async fn cloned_node_is_rejected_while_original_responds() {
     let (network, original, _b) = two_nodes(1);
     assert!(can_call(&original, NODE_2).await);
     let spare = NodeId::new(99);
@@ -186,7 +186,7 @@ async fn duplicate_process_is_rejected_while_original_responds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn node_with_broken_dns_uses_incoming_connection() {
+async fn node_with_broken_dns_reaches_peer_over_inbound_connection() {
     for is_dns_down in [true, false] {
         let (network, a, b) = two_nodes(1);
         assert!(can_call(&a, NODE_2).await);

@@ -66,7 +66,7 @@ async fn nodes_dialling_each_other_simultaneously_both_connect() {
 }
 
 #[tokio::test]
-async fn absent_node_is_unreachable_until_address_changes() {
+async fn unreachable_peer_becomes_reachable_after_address_update() {
     let mesh = Mesh::new();
     let b = mesh.node(2, &[]);
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("binds");
@@ -171,7 +171,7 @@ async fn overloaded_link_service_does_not_block_other_services() {
 }
 
 #[tokio::test]
-async fn bulk_connection_closes_on_revocation_or_removal() {
+async fn file_transfer_connection_closes_when_peer_is_revoked_or_removed() {
     let mesh = Mesh::new();
     for is_revoked in [false, true] {
         let b = mesh.server(2, &[]);

@@ -151,7 +151,7 @@ async fn dialling_refuses_unexpected_node_at_peer_address() {
 }
 
 #[test]
-fn quic_link_rejects_api_certificate_and_invalid_roots() {
+fn quic_link_setup_rejects_unsuitable_certificates() {
     let mesh = Mesh::new();
     let issued = mesh.authority.issue_api_server(&[], &[], NOW_MS, &RandomEntropy).expect("issues");
     assert!(matches!(QuicLink::bind(mesh.options(issued, &[])), Err(QuicError::Identity(_))));

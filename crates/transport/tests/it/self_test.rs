@@ -3,7 +3,7 @@
 use crate::mesh::Mesh;
 
 #[tokio::test]
-async fn tls_self_test_succeeds_without_counting_refusals() {
+async fn tls_self_test_does_not_affect_connection_counters() {
     let mesh = Mesh::new();
     let link = mesh.server(1, &[]);
     assert_eq!(link.test_untrusted_peers(mesh.authority.certificate_pem(), mesh.clock.clone()).await, Ok(Vec::new()));

@@ -224,7 +224,7 @@ fn success_response(response: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn peer_with_legacy_handshake_needs_feature_version_4() {
+async fn legacy_handshake_is_refused_if_peer_version_is_too_old() {
     let mesh = Mesh::new();
     let raft = [&[1, Service::Raft as u8], frame(b"vote").as_slice()].concat();
     let too_old =

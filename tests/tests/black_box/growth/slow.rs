@@ -11,7 +11,7 @@ const RECORDINGS: usize = 12;
 /// Waits for the default [`DEAD_AFTER`], because setting a shorter time would adopt the cluster.
 #[tokio::test]
 #[ignore = "slow"]
-async fn dead_node_triggers_automatic_adoption_and_healing_of_cluster() {
+async fn statically_configured_cluster_recovers_automatically_from_dead_node() {
     let mut fixture = Fixture::new(TestCluster::start("eu", "4").await, &["eu"]).await;
     for number in 0..RECORDINGS {
         fixture.write_sample("eu-1", &number.to_string()).await;

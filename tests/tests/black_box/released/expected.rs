@@ -289,7 +289,7 @@ fn is_superset(actual: &Value, expected: &Value, may_grow: bool) -> bool {
 }
 
 #[test]
-fn stored_response_comparison_detects_missing_data() {
+fn upgrade_test_comparison_detects_missing_data() {
     let expected = json!({"records": [{"key": "a", "fields": {"n": 1}}, {"key": "b"}]});
     let [a, b] = [expected["records"][0].clone(), expected["records"][1].clone()];
     assert!(is_superset(&json!({"records": [a, {"key": "b", "new": 1}], "more": 1}), &expected, false));

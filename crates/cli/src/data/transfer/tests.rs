@@ -140,7 +140,7 @@ fn parquet(name: &str, kind: Kind, values: &[Json]) -> Vec<u8> {
 }
 
 #[test]
-fn csv_and_json_imports_give_same_rows_and_report_errors() {
+fn csv_and_json_imports_give_same_rows() {
     let defaults = ParseOptions::default();
     let ann = r#"7 calls="40" first_name="Ann""#;
     let sheet = "KEY;First Name;CALLS;\n7;Ann;40;\n8;Bob;old;\n;Eve;1;\n";
@@ -285,7 +285,7 @@ fn import_skips_repeated_header_and_rejects_different_one() {
 }
 
 #[test]
-fn import_restores_or_refuses_text_mangled_by_spreadsheets() {
+fn import_repairs_or_rejects_text_mangled_by_spreadsheets() {
     let defaults = ParseOptions::default();
     let formulas = "key,name,calls\n=\"01\",\"=\"\"0113\"\"\",=\"7\"\n2,=\"\",1\n";
     assert_imported_rows(formulas, &defaults, &[r#"01 calls="7" name="0113""#, r#"2 calls="1""#]);
@@ -457,7 +457,7 @@ fn csv_export_escapes_formulas_after_semicolons() {
 }
 
 #[test]
-fn import_infers_millisecond_timestamps_but_requires_duration_unit() {
+fn import_infers_time_units_only_when_unambiguous() {
     let defaults = ParseOptions::default();
     let first = r#"1 at="2026-12-18T01:00:00.000Z""#;
     let early = [first, r#"2 at="1970-01-01T00:00:00.000Z""#, r#"3 at="1970-01-02T00:00:00.000Z""#];

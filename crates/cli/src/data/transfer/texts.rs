@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restore_text_refuses_mangled_cells_in_column_with_fractions() {
+    fn import_refuses_text_cells_irreversibly_mangled_by_spreadsheet() {
         let is_refused = |text| {
             restore_text(text, FloatEvidence { digits_max: 12, has_fractions: true, is_telephone: false }).is_err()
         };

@@ -90,7 +90,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn support_bundle_keeps_only_allow_listed_members() {
+    fn support_bundle_keeps_only_allow_listed_json_fields() {
         let document = json!({
             "node": "eu-1", "no": "marked", "number": 1, "url": "marked", "unset": null, "odd": {"node": "marked"},
             "stuck": [{"what": "change 5 (marked)", "why": "marked", "since_ms": 7, "deeper": {"count": 8}}, "marked"],

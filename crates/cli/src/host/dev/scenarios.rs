@@ -81,7 +81,7 @@ mod tests {
     use siem::rules::source::RuleSource;
 
     #[test]
-    fn dev_cluster_exception_filter_loads_with_built_in_rules() {
+    fn dev_cluster_alert_suppression_rule_loads_without_errors() {
         let folder = tempfile::tempdir().unwrap();
         write_setup_exception(folder.path(), 1_800_000_000_000).unwrap();
         let (_, errors) = RuleSource::new(true, Some(folder.path().join(RULES))).unwrap().load().unwrap();

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn s3_uses_fourth_port_of_node_or_next_free_one() {
+    fn default_s3_port_skips_ports_used_by_other_nodes() {
         let text = "[[regions]]\nname = 'eu'\nnodes = [{ address = '10.1.0.11' }, \
                     { address = '10.1.0.11', port = 7403 }, { address = 'eu-3.internal' }]";
         let regions = parse(text, 7400).unwrap();

@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn soc_selection_follows_incident_when_list_changes() {
+    fn terminal_ui_keeps_incident_selected_when_list_changes() {
         let mut state = sample_state();
         press(&mut state, "j");
         assert_eq!(state.selected_row(), Some(1));
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn soc_input_applies_to_incident_selected_when_typing_began() {
+    fn incident_tui_applies_input_to_incident_selected_when_typing_began() {
         let mut state = sample_state();
         press(&mut state, "jxdrill\n");
         // Meanwhile a colleague closes the chosen incident, and another one comes first.
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn soc_action_on_grouped_incidents_needs_confirmation() {
+    fn incident_tui_confirms_action_on_multiple_incidents() {
         let mut state = sample_state();
         let row = json!({"total": 1, "incidents": [{"id": "i1", "alike": ["i2", "i3"]}, {"id": "i4", "alike": []}]});
         state.set_list(from_partial(row));
@@ -543,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn soc_reports_closed_incident_and_enter_opens_first_row() {
+    fn soc_view_confirms_that_incident_was_closed() {
         let mut state = sample_state();
         state.record_success(&IncidentAction { ids: vec!["i1".into()], verb: "close", body: json!({}), etag: None });
         state.set_list(from_partial(json!({"incidents": [{"id": "i2"}]})));
@@ -569,7 +569,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn soc_selection_stays_valid_after_any_key_sequence(keys in "[ajkqmscxotrgziydhlen/?\n\u{1b}é ]{0,40}") {
+        fn incident_tui_selection_stays_valid_after_any_key_sequence(keys in "[ajkqmscxotrgziydhlen/?\n\u{1b}é ]{0,40}") {
             let mut state = sample_state();
             press(&mut state, &keys);
             state.move_by(1);

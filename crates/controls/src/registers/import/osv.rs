@@ -96,7 +96,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn osv_import_estimates_cvss_4_severity_and_marks_title() {
+    fn osv_import_labels_severity_estimated_from_cvss_4() {
         let record = |impacts: &str| {
             let score = format!("CVSS:4.0/AV:N/AC:L/AT:N/PR:N/UI:N/{impacts}");
             json!({"id": "A-1", "severity": [{"type": "CVSS_V4", "score": score}]})

@@ -80,7 +80,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn windows_event_value_names_are_selected_by_value_count() {
+    fn unnamed_windows_event_values_are_named_by_position() {
         let security_names = |event_id, count| positional_names("security", event_id, count).unwrap();
         assert_eq!(security_names(4625, 21)[..6], [&SUBJECT_FIELDS[..], &["TargetUserSid", "TargetUserName"]].concat());
         assert_eq!(security_names(4656, 15)[10], "AccessMask");

@@ -43,7 +43,7 @@ fn rename_card() -> TableChange {
 }
 
 #[test]
-fn retired_field_keeps_category_until_reclassified() {
+fn retired_field_keeps_its_classification_until_reclassified() {
     let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
     acme.alter_table(TableChange::RetireField("card".into()));
     acme.classify(&[("*", "traffic")]);
@@ -54,7 +54,7 @@ fn retired_field_keeps_category_until_reclassified() {
 }
 
 #[test]
-fn categories_entry_with_old_field_name_is_rejected() {
+fn classifying_renamed_field_by_its_old_name_is_rejected() {
     let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
     acme.alter_table(rename_card());
     let stale = put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")]);
@@ -62,7 +62,7 @@ fn categories_entry_with_old_field_name_is_rejected() {
 }
 
 #[test]
-fn recreated_table_leaves_new_fields_unclassified() {
+fn recreated_table_keeps_data_categories_only_for_same_field_names() {
     let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
     let fields = ["number", "card", "pan"];
     acme.recreate_table(&fields);
@@ -70,7 +70,7 @@ fn recreated_table_leaves_new_fields_unclassified() {
 }
 
 #[test]
-fn retired_field_without_history_ignores_wildcard_category() {
+fn default_data_category_skips_field_dropped_in_older_release() {
     let mut acme = AcmeFixture::with_categories(FeatureVersion::NEWEST);
     let calls = acme.calls_table();
     acme.alter_table(TableChange::RetireField("card".into()));
@@ -85,7 +85,7 @@ fn retired_field_without_history_ignores_wildcard_category() {
 }
 
 #[test]
-fn cluster_restore_applies_latest_categories_to_old_field_names() {
+fn cluster_restore_keeps_latest_classification_of_renamed_field() {
     let mut acme = AcmeFixture::new(FeatureVersion::NEWEST);
     acme.classify(&[("*", "traffic")]);
     let mut restored = ControlState::clone(&acme.control());

@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_cross_signature_is_reported_after_renewal() {
+    fn renewed_api_certificate_without_cross_signature_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let usage = CertificateUse::Api;
         let offline = CertificateAuthority::create_offline("mesh", NOW_MS, &SystemEntropy).unwrap();

@@ -212,7 +212,7 @@ async fn later_deletion_wins_over_concurrent_upload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn object_lock_scan_resumes_and_dropped_locked_bucket_stays_restorable() {
+async fn bucket_with_locked_object_is_not_purged_after_being_dropped() {
     use store::retention::RecordingBuckets as _;
     let fixture = BucketFixture::start(3, lockable_bucket()).await;
     let marker = Version { body: VersionBody::Marker, ..fixture.put(object_named("a"), b"x").await };

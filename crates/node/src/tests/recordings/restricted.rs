@@ -60,7 +60,7 @@ impl BucketFixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restricted_recording_rejects_writes_and_hides_its_metadata() {
+async fn restricted_recording_cannot_be_overwritten_or_deleted() {
     for settings in [BucketSettings::default(), lockable_bucket()] {
         let fixture = BucketFixture::start(1, settings).await;
         let mut object = with_subject("c-9", object_named("call"));
@@ -97,7 +97,7 @@ async fn restricted_recording_rejects_writes_and_hides_its_metadata() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn write_racing_with_recording_restriction_applies_once_it_is_lifted() {
+async fn write_concurrent_with_recording_restriction_deletes_no_file_until_lifted() {
     for deletes in [false, true] {
         let fixture = BucketFixture::start(3, BucketSettings::default()).await;
         fixture.put(object_named("call"), b"one").await;
@@ -144,7 +144,7 @@ async fn restricting_or_erasing_recording_aborts_its_download() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn moved_recording_keeps_subjects_readers_and_restrictions() {
+async fn renamed_recording_keeps_its_data_protection_metadata() {
     let fixture = BucketFixture::start(1, BucketSettings::default()).await;
     let first = fixture.put(with_subject("c-9", object_named("first")), b"one").await;
     fixture.get(0, "first").await.unwrap();
@@ -160,7 +160,7 @@ async fn moved_recording_keeps_subjects_readers_and_restrictions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restricted_multipart_upload_cannot_be_completed_or_aborted() {
+async fn data_subject_restriction_freezes_pending_multipart_upload() {
     let fixture = BucketFixture::start(1, BucketSettings::default()).await;
     fixture.put(object_named("call"), b"one").await;
     let recordings = fixture.recordings(0);

@@ -14,7 +14,7 @@ const TOKENS: &str = "POST /v1/topology/tokens";
 const CHANGES: &str = "POST /v1/topology/changes";
 
 #[tokio::test(start_paused = true)]
-async fn join_tokens_and_topology_changes_need_matching_approval() {
+async fn join_tokens_and_topology_changes_require_second_person_approval() {
     let globex = Globex::start().await;
     put_entry(&globex, "carol", "safeguard/changes", json!({})).await;
     globex.client.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
@@ -48,7 +48,7 @@ async fn join_tokens_and_topology_changes_need_matching_approval() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disk_destruction_evidence_needs_matching_approval() {
+async fn recording_disk_destruction_requires_second_person_approval() {
     let globex = Globex::start().await;
     put_entry(&globex, "carol", "safeguard/changes", json!({})).await;
     globex.client.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
@@ -70,7 +70,7 @@ async fn disk_destruction_evidence_needs_matching_approval() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn settings_change_needs_own_approval_and_cannot_join_plan() {
+async fn settings_change_requires_approval_of_that_exact_change() {
     let globex = Globex::start().await;
     put_entry(&globex, "carol", "safeguard/changes", json!({})).await;
     globex.client.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;

@@ -40,7 +40,7 @@ fn mail_subject_cannot_inject_header() {
 }
 
 #[test]
-fn mail_sink_does_not_page_default_recipients() {
+fn mail_sink_sends_on_call_pages_only_to_explicit_recipients() {
     let config = SmtpConfig {
         host: "localhost".to_owned(),
         port: 25,

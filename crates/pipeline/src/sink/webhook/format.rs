@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn slack_and_pagerduty_skip_routine_incident_changes() {
+    fn slack_and_pagerduty_sinks_skip_minor_incident_updates() {
         for (notable, expected) in [(json!("opened"), [true; 3]), (Value::Null, [true, false, false])] {
             let change = sample_notification(
                 Topic::Incident,
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn combined_page_sends_pagerduty_event_for_each_incident() {
+    fn pagerduty_sink_sends_one_event_per_incident() {
         let other =
             json!({"key": "page/c", "incident": "8", "title": "Fraud", "severity": "low", "round": 1, "step": 1});
         let body = json!({"incident": "7", "round": 1, "step": 1, "also": [other]});
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn test_page_triggers_no_pagerduty_alert() {
+    fn test_notification_opens_no_pagerduty_alert() {
         assert_eq!(
             pagerduty_event(&sample_notification(Topic::Page, "test/eu/1", "Test", &json!({"test": true})), "R")["event_action"],
             "resolve"

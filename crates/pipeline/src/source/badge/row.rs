@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn badge_parser_reads_separate_date_column_and_translated_words() {
+    fn badge_parser_reads_localised_dates_and_values() {
         let config = "paths = ['x.csv']\ntime_format = '%d/%m/%Y %H:%M'\n\
             columns = { date = 'Datum', time = 'Zeit', person = 'Wer', outcome = 'Ergebnis', direction = 'Weg' }\n\
             translate = { 'Zutritt verweigert' = 'denied', Kommt = 'in' }";

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn start_and_continuation_patterns_both_join_stack_trace_lines() {
+    fn stack_trace_lines_are_joined_by_start_or_continuation_pattern() {
         for joiner in [indentation_joiner(), MultilinePattern::Starts(r"^\d".into()).compile().unwrap()] {
             assert_eq!(joiner.split_records("1 a\n at b\r\n at c\n2 d\n3 e"), ["1 a\n at b\r\n at c", "2 d", "3 e"]);
             assert_eq!(joiner.record_end(b"1 a\n at b\n2", false), None);

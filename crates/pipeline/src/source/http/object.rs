@@ -59,7 +59,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn merging_envelope_yields_valid_json_object_or_rejection(object in "[{}\":,a1 \n]{0,12}|.*", name: String, value: String) {
+        fn adding_envelope_metadata_never_produces_invalid_json(object in "[{}\":,a1 \n]{0,12}|.*", name: String, value: String) {
             if let Ok(event) = with_envelope(&object, &Map::from_iter([(name, Value::from(value))])) {
                 let parsed = serde_json::from_slice::<Map<String, Value>>(&event);
                 prop_assert!(parsed.is_ok());

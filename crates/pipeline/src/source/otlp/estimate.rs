@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn otlp_memory_estimate_counts_nested_values_not_quoted_braces() {
+    fn otlp_memory_estimate_counts_nested_values() {
         let many = ArrayValue { values: vec![AnyValue::default(); 10_000] };
         let list = KeyValueList { values: vec![attribute(AnyValue { value: Some(Value::ArrayValue(many)) })] };
         let body = Some(AnyValue { value: Some(Value::KvlistValue(list)) });
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn otlp_memory_estimate_is_moderate_for_typical_request() {
+    fn otlp_memory_estimate_is_not_excessive_for_typical_request() {
         let attributes = vec![attribute(string_value("GET /index.html")); 6];
         let body = Some(string_value("10.0.0.1 - - [24/Nov/2026] GET /index.html HTTP/1.1 200 4711"));
         let bytes = request(vec![LogRecord { body, attributes, ..LogRecord::default() }; 1_000]).encode_to_vec();

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn otlp_size_limit_counts_resource_once_per_record() {
+    fn otlp_resource_attributes_count_towards_size_of_every_record() {
         let resource = vec![attribute("a", &"x".repeat(1_000))];
         let lines = to_lines(&request(resource, vec![LogRecord::default(); 100]), 10_240);
         assert_eq!(lines.iter().filter(|line| line.is_ok()).count(), 10);

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn phone_prefix_ranges_expand_and_ambiguous_ones_are_rejected() {
+    fn phone_prefix_ranges_expand_only_if_unambiguous() {
         for (cell, prefixes) in [
             ("4915-4917", "4915 4916 4917"),
             ("+49 15 – +49 16", "4915 4916"),

@@ -26,7 +26,7 @@ fn reload_succeeds(file: &ListFile) -> bool {
 }
 
 #[test]
-fn enrich_uses_most_specific_matching_network() {
+fn enrichment_uses_most_specific_matching_network() {
     let folder = tempfile::tempdir().unwrap();
     let text =
         "net,site,owner\n10.0.0.0/8,all,it\n10.1.0.0/16,berlin,\"ops, night\"\n10.1.2.3,door,\n2001:db8::/32,v6,net\n";
@@ -47,7 +47,7 @@ fn enrich_uses_most_specific_matching_network() {
 }
 
 #[test]
-fn event_cannot_forge_fields_that_enrich_adds() {
+fn event_cannot_forge_enrichment_fields() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("people.csv"), "login,kind,team\nann,employee,\n").unwrap();
     let config = "list = 'people.csv'\nkey = 'login'\nfield = 'login'\ninto = 'person'";
@@ -129,7 +129,7 @@ const MATCH_PREFIX: &str = "matches = 'prefix'";
 const MATCH_NETWORK: &str = "matches = 'network'";
 
 #[test]
-fn call_rate_list_infers_decimal_mark_per_column() {
+fn price_lookup_list_infers_decimal_separator_per_column() {
     for (deck, expected_53, expected_882) in [
         ("Prefix,r\n53,N/A\n882,$5.5\n", json!({}), 5.5),
         ("Prefix\tr\n53\t0,50\n882\t1,250\n", json!({"i.r": 0.5}), 1.25),
@@ -166,7 +166,7 @@ fn ambiguous_lookup_list_error_gives_line_and_advice() {
 }
 
 #[test]
-fn national_number_does_not_match_calling_code() {
+fn national_phone_number_does_not_match_country_calling_code() {
     let field = "call.destination";
     let rates = open_list("prefix,to\n53,Cuba\n0900,premium\n", field, "matches = 'prefix'\nkey = 'prefix'").unwrap();
     assert_eq!(look_up(&rates, field, json!("5305550100")), json!({}));
@@ -184,7 +184,7 @@ fn ip_lookup_accepts_ports_and_leading_zeros() {
 }
 
 #[test]
-fn hosts_file_as_lookup_list_omits_local_names() {
+fn lookup_list_in_hosts_file_format_ignores_localhost() {
     let list = open_list("127.0.0.1 localhost\n0.0.0.0 a.example b.example # ads\n", "f", "").unwrap();
     assert_eq!(look_up(&list, "f", json!("b.example")), json!({"i.listed": true}));
     for name in ["localhost", "ads"] {
@@ -221,7 +221,7 @@ fn country_list_requires_valid_country_column() {
 }
 
 #[test]
-fn lookup_list_lacking_column_is_used_only_until_first_valid_version() {
+fn lookup_list_missing_a_column_never_replaces_valid_version() {
     let folder = tempfile::tempdir().unwrap();
     let write = |text: &str| std::fs::write(folder.path().join("l.csv"), text).unwrap();
     let lists = ListRegistry::with_last_good(crate::last_good::LastGoodStore::new(

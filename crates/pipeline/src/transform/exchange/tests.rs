@@ -53,7 +53,7 @@ fn follow_me_records() -> Vec<Record> {
 
 proptest! {
     #[test]
-    fn forwarded_call_counts_once_in_any_record_order(records in Just(follow_me_records()).prop_shuffle(), batch in 1..4_usize) {
+    fn forwarded_phone_call_yields_one_outbound_call_in_any_cdr_order(records in Just(follow_me_records()).prop_shuffle(), batch in 1..4_usize) {
         let exchange = test_exchange();
         let first = joined_calls(&exchange, &records, batch);
         let outbound = || first.iter().filter(|event| event["call.direction"] == "outbound");
@@ -66,7 +66,7 @@ proptest! {
 }
 
 #[test]
-fn ring_group_counts_as_one_call() {
+fn phone_call_ringing_several_extensions_yields_one_event() {
     for (answered, outcome) in [(7, "answered"), (99, "unanswered")] {
         let ring = |phone| {
             asterisk_record(
@@ -80,7 +80,7 @@ fn ring_group_counts_as_one_call() {
 }
 
 #[test]
-fn phone_device_maps_only_to_extension_of_its_customer() {
+fn sip_device_name_maps_to_extension_only_for_matching_customer() {
     for (device, user) in [("acme-101", "101"), ("101_Acme-GmbH", "101"), ("birch-101", "birch-101")] {
         let call =
             asterisk_record(["005352342004", &format!("PJSIP/{device}-00000001"), "PJSIP/voipco-00000002", ""], true);
@@ -103,7 +103,7 @@ fn ambiguous_local_time_resolves_to_instant_nearest_receipt() {
 }
 
 #[test]
-fn transferred_call_preserves_cost_and_order() {
+fn transferred_phone_call_keeps_its_cost() {
     let row = |(to, channel, trunk, minute): (&str, &str, u8, u8)| {
         let row = serde_json::json!({"accountcode": "acme", "dcontext": "x", "dst": to, "channel": channel,
             "dstchannel": format!("PJSIP/voipco-0{trunk}"), "lastdata": format!("PJSIP/{to}"), "billsec": 60,

@@ -93,7 +93,7 @@ impl S3Model {
 }
 
 #[test]
-fn every_s3_header_parameter_and_element_has_handling_rule() {
+fn s3_request_validation_covers_every_field_of_aws_api_model() {
     let [operations, documents, types] =
         ["ops", "xml", "dto"].map(|part| read_s3s_source(&format!("{part}/generated.rs")));
     let model = S3Model { operations, documents, types };
@@ -118,7 +118,7 @@ fn every_s3_header_parameter_and_element_has_handling_rule() {
 }
 
 #[test]
-fn s3_handling_rules_refer_only_to_implemented_operations() {
+fn s3_request_allowlists_refer_only_to_implemented_operations() {
     let names = [crate::operations::names(), vec!["PostObject"]].concat();
     for pattern in [HEADERS, PARAMETERS, ELEMENTS].concat().iter().flat_map(|(operations, ..)| operations.split(' ')) {
         assert!(names.iter().any(|name| matches_pattern(pattern, name)), "{pattern}");

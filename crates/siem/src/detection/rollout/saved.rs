@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shortened_list_of_disabled_rules_covers_every_tenant() {
+    fn truncated_list_of_disabled_rules_keeps_wildcard_for_each_tenant() {
         let rules = |tenant| (0..300).map(move |rule| (tenant, Arc::from(rule.to_string())));
         let entries = abridge(["acme", "bolt"].into_iter().flat_map(rules));
         assert_eq!(entries.len(), 258);

@@ -94,7 +94,7 @@ fn limits(shadow_ms: u64) -> RolloutLimits {
 }
 
 #[test]
-fn new_rules_run_in_shadow_then_activate() {
+fn new_detection_rules_run_in_shadow_mode_before_activation() {
     let old = threshold_rules(3);
     let new = threshold_rules(4);
     let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
@@ -156,7 +156,7 @@ fn noisy_rule_does_not_block_rollout_of_other_rules() {
 }
 
 #[test]
-fn promoted_rule_activates_immediately_and_is_watched() {
+fn manually_activated_detection_rule_can_be_rolled_back_automatically() {
     let mut shard = TestShard::new(door_rules(&["d1"]), limits(10_000));
     let new = door_rules(&["d1", "d2", "d3"]);
     shard.propose_without_forecast(5_000, &new);
@@ -186,7 +186,7 @@ fn removed_rule_deactivates_immediately() {
 }
 
 #[test]
-fn noisy_shadow_rules_are_discarded_without_retry() {
+fn rule_rollout_discards_noisy_rules_without_retry() {
     let old = threshold_rules(3);
     let new = threshold_rules(1);
     let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
@@ -213,7 +213,7 @@ fn noisy_shadow_rules_are_discarded_without_retry() {
 }
 
 #[test]
-fn coverage_alerts_do_not_trigger_rollback() {
+fn alerts_about_degraded_detection_do_not_roll_back_rules() {
     let old = threshold_rules(3);
     let new = threshold_rules(4);
     let mut shard = TestShard::new(old, limits(10_000));
@@ -230,7 +230,7 @@ fn coverage_alerts_do_not_trigger_rollback() {
 }
 
 #[test]
-fn new_rules_stay_in_shadow_until_forecast_arrives() {
+fn new_rules_activate_only_after_alert_volume_is_estimated() {
     for (expected, change) in [(24_000, "in charge"), (0, "discarded")] {
         let old = threshold_rules(3);
         let new = threshold_rules(1);
@@ -272,7 +272,7 @@ fn noisy_active_rules_are_rolled_back() {
 }
 
 #[test]
-fn rules_can_be_edited_again_during_watch_phase() {
+fn second_rule_rollout_succeeds_after_first_completes() {
     let sets = [threshold_rules(3), threshold_rules(4), threshold_rules(5)];
     let mut shard = TestShard::new(Arc::clone(&sets[0]), limits(10_000));
     for (index, now_ms) in [(1, 0), (2, 20_000)] {
@@ -285,7 +285,7 @@ fn rules_can_be_edited_again_during_watch_phase() {
 }
 
 #[test]
-fn reverting_rule_change_ends_rollout_in_either_phase() {
+fn reverting_rule_change_cancels_its_rollout() {
     let old = threshold_rules(3);
     let new = threshold_rules(4);
     let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
@@ -313,7 +313,7 @@ fn reverting_rule_change_ends_rollout_in_either_phase() {
 }
 
 #[test]
-fn rule_edit_with_same_semantic_hash_activates_immediately() {
+fn editing_only_rule_severity_takes_effect_immediately() {
     let old = threshold_rules(2);
     let new = threshold_rules_with(2, "high", "");
     let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
@@ -326,7 +326,7 @@ fn rule_edit_with_same_semantic_hash_activates_immediately() {
 }
 
 #[test]
-fn correlation_state_survives_activation_and_rollback() {
+fn correlation_state_survives_rule_rollout_and_rollback() {
     let old = threshold_rules(3);
     let new = threshold_rules(4);
     let mut shard = TestShard::new(Arc::clone(&old), limits(10_000));
@@ -371,7 +371,7 @@ fn action_sequences() -> impl Strategy<Value = Vec<ShardAction>> {
 
 proptest! {
     #[test]
-    fn rollout_ends_active_or_rejected_after_random_actions(actions in action_sequences()) {
+    fn rule_rollout_always_finishes_after_random_actions(actions in action_sequences()) {
         let sets = [
             threshold_rules(1), threshold_rules(3), threshold_rules(4), threshold_rules_with(3, "high", ""), threshold_rules_with(4, "low", "shadow: true\n"),
             threshold_rules_with(1, "low", "shadow: true\n"),

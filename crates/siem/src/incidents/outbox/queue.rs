@@ -269,7 +269,7 @@ mod tests {
 
     // Invariant (incidents): A receiver that asks to retry later does not delay others.
     #[test]
-    fn postponed_receiver_does_not_delay_others() {
+    fn failing_notification_recipient_does_not_block_others() {
         let mut queue = OutboxQueue::new(Lane::Pages);
         ["ann", "bob"].into_iter().for_each(|key| queue.push(item(key, 0)));
         let ann = queue.next_batch(0).pop().unwrap();
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn outbox_batches_page_bursts_without_delaying_single_pages() {
+    fn outbox_batches_bursts_of_paging_notifications() {
         let page = |key: &str, receiver: &str, burst_size: usize| {
             let mut item = item(&format!("page/{key}"), 0);
             item.notification.body = serde_json::json!({
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn full_outbox_evicts_oldest_page_but_keeps_other_notifications() {
+    fn full_outbox_evicts_only_on_call_pages() {
         for (lane, evicts) in [(Lane::Pages, true), (Lane::Other, false)] {
             let mut queue = OutboxQueue::new(lane);
             for number in 0..=POSTPONED_MAX as u64 {

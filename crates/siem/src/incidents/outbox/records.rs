@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn tenant_sink_gets_only_its_shared_alerts() {
+    fn tenant_sink_receives_only_alerts_shared_with_that_tenant() {
         let is_delivered =
             |variants: NotificationVariants| variants.choose(|candidate| candidate.tenant == "acme").is_some();
         assert!(is_delivered(alert_variants(SHARED_TAG, &["acme"], None)));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn unfiltered_sink_gets_no_tenant_copy_of_shared_alert() {
+    fn cross_tenant_sink_receives_shared_alert_under_platform_tenant() {
         assert_eq!(alert_variants(SHARED_TAG, &["acme"], None).choose(|_| true).unwrap().tenant, "platform");
         assert_eq!(
             alert_variants(SHARED_TAG, &["acme"], None).choose(|candidate| candidate.tenant != "platform"),

@@ -85,7 +85,7 @@ pub(super) async fn run(options: RunOptions, world: &mut SimWorld, report: &mut 
             second.run(OPERATIONS_PER_ROUND),
             inject_faults(world, &mut nemesis)
         );
-        report.operations = report.operations + 2 * OPERATIONS_PER_ROUND;
+        report.operations += 2 * OPERATIONS_PER_ROUND;
         report.acknowledged = report.acknowledged + first + second;
         await_settled(world, Instant::now() + HEAL_TIMEOUT, || find_unconverged(world)).await?;
         if has_moves(&options) {

@@ -74,7 +74,7 @@ async fn time_between_backups(world: &SimWorld) -> u64 {
 }
 
 #[test]
-fn region_with_stale_backups_cannot_seed_restored_cluster() {
+fn cluster_restore_cannot_start_from_region_with_stale_backups() {
     seeded_runtime(1).block_on(async {
         let mut world = cluster_with_cut_off_region().await;
         create_tenant(&world, "missed").await;
@@ -94,7 +94,7 @@ fn region_with_stale_backups_cannot_seed_restored_cluster() {
 }
 
 #[test]
-fn disk_loss_invalidates_backups_taken_after_unconfirmed_restart() {
+fn unconfirmed_backup_of_partitioned_node_is_unusable_after_disk_loss() {
     for is_confirmed in [false, true] {
         seeded_runtime(1).block_on(async {
             let mut world = cluster_with_cut_off_region().await;

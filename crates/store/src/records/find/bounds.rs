@@ -124,7 +124,7 @@ mod tests {
     use model::column::ColumnForm;
 
     #[test]
-    fn index_bounds_cover_only_matching_values_and_the_operand() {
+    fn index_scan_bounds_match_comparison_operator() {
         let numbers = [Value::Null, Value::Int(i64::MIN), Value::Int(-1), Value::Int(0), Value::Int(i64::MAX)];
         let compares =
             [CompareOp::Less, CompareOp::LessOrEqual, CompareOp::Greater, CompareOp::GreaterOrEqual, CompareOp::Equal];

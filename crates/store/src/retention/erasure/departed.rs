@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn erasure_covers_writes_of_former_regions() {
+    fn erasure_covers_writes_from_regions_that_tenant_has_left() {
         let origins = [1, 2, 3, 4].map(|region| Origin::new(RegionId::new(region), 0));
         let [_, moved, forgotten, fenced] = origins.map(|origin| origin.region);
         let vector_at =

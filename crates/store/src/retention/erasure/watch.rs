@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn stock_check_after_erasure_ends_once_earlier_writes_arrive() {
+    fn erasure_verification_continues_until_earlier_writes_are_replicated() {
         let next =
             |watch: &StockWatch, report, applied, is_empty| watch.next((&changes(5, 5), &[report]), &applied, is_empty);
         assert_eq!(next(&StockWatch::AwaitingFences, changes(4, 6), changes(9, 9), true), StockWatch::AwaitingFences);

@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn person_search_reports_reordered_or_respelled_name_as_mention() {
+    fn person_search_finds_reordered_and_transliterated_names() {
         let variants =
             "Müller, Änne|ANNE MULLER|Aenne Mueller|MUELLER Anne|A\u{308}nne Mu\u{308}ller|for Mueller, Aenne: call";
         assert_degree("Änne Müller", Some(MatchDegree::Mention), variants);
@@ -454,7 +454,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn person_search_matches_every_value_with_itself(value in "[0-9+() .@é\u{2013}a-c-]{1,24}", other in "[0-9+() .@é\u{2013}a-]{0,60}") {
+        fn data_subject_search_always_finds_exact_value(value in "[0-9+() .@é\u{2013}a-c-]{1,24}", other in "[0-9+() .@é\u{2013}a-]{0,60}") {
             let mut person = Fingerprints::default();
             add_value(&mut person, &value);
             assert_eq!(match_text(&person, &value), Some(MatchDegree::Exact));

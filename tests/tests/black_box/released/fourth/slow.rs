@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 /// Visits are judged once a minute.
 #[tokio::test]
 #[ignore = "slow"]
-async fn delayed_badge_event_is_attributed_to_holder_before_upgrade() {
+async fn badge_ownership_history_survives_upgrade() {
     run_at_time(FRESH_TIME, check_late_visit()).await;
 }
 

@@ -11,7 +11,7 @@ use serde_json::json;
 /// This takes as long as the same changes of a new cluster, which always run.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn second_release_cluster_grows_and_shrinks() {
+async fn cluster_upgraded_from_second_release_can_grow_and_shrink() {
     run_at_time(FRESH_TIME, check_growth()).await;
 }
 

@@ -74,7 +74,7 @@ fn auditd_login_is_parsed_and_counted_once() {
 }
 
 #[test]
-fn auditd_merger_enriches_process_from_records_of_same_host() {
+fn auditd_records_are_combined_only_within_same_host() {
     let mut merger = super::AuditdMerger::default();
     let mut merge = |host: &str, serial: u32, kind: &str, body: &str| {
         let line = format!("node={host} type={kind} msg=audit(1781488499.754:{serial}): {body}");

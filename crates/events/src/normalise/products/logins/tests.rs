@@ -79,7 +79,7 @@ fn ssh_client_cannot_forge_logged_source_address() {
 }
 
 #[test]
-fn su_sudo_and_login_attempts_count_once() {
+fn su_sudo_and_login_attempts_each_yield_one_logon_event() {
     let rows = "sshd(pam_unix)[2]: authentication failure; ruser= rhost=a.example  user=root => 1 2 root a.example -
         su(pam_unix)[2]: session opened for user cyrus by (uid=0) => 1 1 cyrus - -
         su(pam_unix)[2]: session closed for user cyrus => 2 1 cyrus - -

@@ -128,7 +128,7 @@ fn azure_parser_adds_services_and_sigma_field_aliases() {
 }
 
 #[test]
-fn okta_login_counts_once() {
+fn only_okta_session_start_is_normalised_as_login() {
     let object = |kind: &str| {
         json!({"eventType": kind, "outcome": {"result": "FAILURE"}, "client": {"ipAddress": ADDRESS},
             "actor": {"alternateId": "ann"}})
@@ -140,7 +140,7 @@ fn okta_login_counts_once() {
 }
 
 #[test]
-fn kubernetes_audit_parser_uses_final_stage_and_connection_address() {
+fn kubernetes_audit_parser_extracts_fields_of_completed_requests() {
     let object = |stage: &str| {
         let container = json!({"securityContext": {"capabilities": {"add": ["SYS_ADMIN"], "drop": ["ALL"]}}});
         json!({"auditID": "1", "stage": stage, "verb": "create", "user": {"username": "ann"},

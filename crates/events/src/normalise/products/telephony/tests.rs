@@ -132,14 +132,14 @@ fn dial_plan_resolves_ambiguous_numbers() {
 }
 
 #[test]
-fn dialled_number_of_refused_call_is_not_taken_as_user() {
+fn sip_invite_log_does_not_treat_dialled_number_as_user_name() {
     let fields = parse_fields(&LINES[5].replace("REGISTER", "INVITE").replace('§', "0301234000"));
     assert_eq!(fields.get("user.name"), None);
     assert_eq!(fields["call.to"], "0301234000");
 }
 
 #[test]
-fn call_direction_trusts_context_and_devices_over_caller_id() {
+fn call_direction_is_not_misled_by_caller_id() {
     for (from, to, context, channel, callee, direction, user) in [
         ("+493055501", "005352345678", "office", "2001", "sipgate", "outbound", Some("2001")),
         ("+493055501", "005352345678", "from-internal", "ann", "sipgate", "outbound", Some("ann")),
@@ -161,7 +161,7 @@ fn call_direction_trusts_context_and_devices_over_caller_id() {
 }
 
 #[test]
-fn call_record_over_field_limit_is_parsed() {
+fn phone_call_record_with_too_many_fields_is_still_parsed() {
     let mut record = serde_json::json!({
         "variables": {"uuid": "a-1", "hangup_cause": "NORMAL_CLEARING", "billsec": "60", "sip_auth_username": "2001"},
         "callflow": [{"caller_profile": {"destination_number": "005352345678"}}],
@@ -176,14 +176,14 @@ fn call_record_over_field_limit_is_parsed() {
 }
 
 #[test]
-fn unauthenticated_caller_cannot_impersonate_extension() {
+fn unauthenticated_sip_caller_id_is_not_used_as_user_name() {
     let call =
         parse_fields("NOTICE: <script>: holdfast: call end=1781489099 start=1781489090 from=101 sent=005352345678");
     assert_eq!((call["call.direction"].as_str(), call.get("user.name")), (Some("outbound"), None));
 }
 
 #[test]
-fn transferred_call_excludes_time_before_transfer() {
+fn duration_of_transferred_phone_call_starts_after_transfer() {
     for (bridge_epoch, outcome, seconds) in [(1_781_489_840, "answered", 60), (0, "unanswered", 0)] {
         let record = serde_json::json!({
             "variables": {"uuid": "a-1", "hangup_cause": "NORMAL_CLEARING", "billsec": 900, "sip_req_user": "101",
@@ -220,7 +220,7 @@ fn login_failures_parse_after_syslog_tag_with_or_without_colon() {
 }
 
 #[test]
-fn time_zone_is_inferred_from_syslog_header_only_for_fresh_lines() {
+fn pbx_log_time_zone_is_inferred_from_plausible_syslog_timestamp() {
     for (carrier_time, hours) in [("10:00:09-04:00", 4), ("10:00:09+02:00", -2), ("13:41:00+00:00", 0)] {
         let line = format!("<133>2026-06-16T{carrier_time} pbx fs: 2026-06-16 10:00:00.000000 {}", LINES[5]);
         let time_ms = syslog::to_draft(line.as_bytes(), 1_781_700_000_000).unwrap().time_ms;

@@ -224,7 +224,7 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
     #[test]
-    fn joined_lines_arrive_once_despite_rotation_and_crashes(steps in arbitrary_steps()) {
+    fn multiline_records_arrive_once_despite_rotation_and_crashes(steps in arbitrary_steps()) {
         let mut fixture = TailFixture::with_multiline();
         for step in steps {
             match step {
@@ -256,7 +256,7 @@ proptest! {
 }
 
 #[test]
-fn flushed_multiline_record_keeps_its_end_after_crash() {
+fn multiline_record_is_resent_unchanged_after_crash() {
     let mut fixture = TailFixture::with_multiline();
     fixture.append(b"header\n a\nheader\n b\n");
     fixture.drain();
@@ -312,7 +312,7 @@ fn tailer_flushes_unterminated_line_of_idle_renamed_file() {
 }
 
 #[test]
-fn tailer_resends_flushed_line_whole_when_it_grows() {
+fn tailer_resends_unterminated_line_once_it_is_completed() {
     let mut fixture = TailFixture::new("log");
     fixture.append(b"a\nb");
     fixture.drain();
@@ -500,7 +500,7 @@ fn tailer_resumes_closed_file_even_after_rotation() {
 }
 
 #[test]
-fn tailing_from_end_skips_existing_files_and_forgets_deleted_ones() {
+fn tailing_from_end_skips_content_of_existing_files() {
     let mut fixture = TailFixture::new("*.log");
     fixture.write_call_files(3 * FILES_MAX);
     fixture.tailer().settings.from_end = true;
@@ -516,7 +516,7 @@ fn tailing_from_end_skips_existing_files_and_forgets_deleted_ones() {
 }
 
 #[test]
-fn tailer_counts_unreadable_path_as_unread_file() {
+fn file_tailer_reports_file_that_it_cannot_open() {
     let mut fixture = TailFixture::new("*.log");
     std::os::unix::fs::symlink("loop.log", fixture.path("loop.log")).unwrap();
     fixture.drain();
