@@ -130,7 +130,7 @@ pub fn check_age(valid_ms: std::ops::Range<u64>, now_ms: u64, link_minutes: u32)
         return Err(EndpointError::new(Code::RequestTimeTooSkewed, "the link is dated more than a minute ahead"));
     }
     if now_ms > signed_ms + u64::from(link_minutes) * MINUTE_MS {
-        let message = format!("Request has expired: a link is valid for {link_minutes} minutes after it was signed");
+        let message = format!("Request has expired: a link is honoured for {link_minutes} minutes after it was signed");
         return Err(EndpointError::new(Code::AccessDenied, message));
     }
     Ok(())
